@@ -3,9 +3,9 @@
 //! [`DataNode`] locks its folder (`identity`), starts a shard per core (`bridge`) and announces its new incarnation to
 //! meta. Then its `service` answers requests. It parses a request and waits for the catalog version under which the
 //! request was made. It takes office for a chunk on the chunk's first use (`replica_roles`), and passes the work to the
-//! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`maintenance`). A chunk is sealed
-//! before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are
-//! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
+//! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`maintenance`). A chunk is
+//! sealed before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are deleted
+//! (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.

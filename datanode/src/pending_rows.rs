@@ -1,5 +1,6 @@
 //! The deleted and new rows of one chunk, between the scan that found them and their write. Requests name them by a
-//! number, their `portion`, instead of carrying them. Lost rows are never computed again, so each is evaluated once (R19).
+//! number, their `portion`, instead of carrying them. Lost rows are never computed again, so each is evaluated once
+//! (R19).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
-//! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`step_down`]).
-//! It also repairs and balances the copies of chunks ([`steering`]), and starts due jobs ([`jobs`]).
+//! and out of it. When another member should lead instead, it stops sending, so that the others elect one
+//! ([`step_down`]). It also repairs and balances the copies of chunks ([`steering`]), and starts due jobs ([`jobs`]).
 
 mod jobs;
 mod step_down;

@@ -26,7 +26,8 @@ struct CatalogMessage {
     version: u64,
     #[prost(message, optional, tag = "2")]
     counters: Option<CountersMessage>,
-    /// Encoded [`wire::CatalogObject`]s. They are decoded one by one, since a decoded one takes several times the memory.
+    /// Encoded [`wire::CatalogObject`]s. They are decoded one by one, since a decoded one takes several times the
+    /// memory.
     #[prost(bytes = "vec", repeated, tag = "3")]
     catalog_objects: Vec<Vec<u8>>,
     #[prost(uint64, tag = "4")]

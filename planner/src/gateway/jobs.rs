@@ -8,6 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::schedule::{after_failure, after_success, length_us};
+use meridian_planner_base::supervision::Supervision;
+use meridian_planner_catalog::actor::role_name;
+use meridian_planner_catalog::timescale::catalog_functions::call_of;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_session::context::GatewayContext;
+use meridian_planner_session::session::{Session, meta_deadline};
 use meridian_proto::command::{Command, JobFailure};
 use meridian_proto::job::{Job, Lease};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED, UNDEFINED_OBJECT};
@@ -16,16 +25,6 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
-
-use crate::context::GatewayContext;
-use crate::error::SqlError;
-use crate::exec::actor::role_name;
-use crate::exec::catalog_functions::call_of;
-use crate::outcome::Outcome;
-use crate::schedule::{after_failure, after_success, length_us};
-use crate::session::{Session, meta_deadline};
-use crate::sql::functions::session::clock_us;
-use crate::supervision::Supervision;
 
 /// Wait before a call to the meta group is repeated.
 const PAUSE: Duration = Duration::from_millis(500);

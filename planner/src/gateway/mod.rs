@@ -21,6 +21,8 @@ mod port;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_planner_session::context::GatewayContext;
+use meridian_planner_session::plan_cache::PlanCache;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -28,8 +30,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::counters::Counters;
 pub use self::pg::Admission;
-use crate::context::GatewayContext;
-use crate::plan_cache::PlanCache;
 
 /// Default limit of connected clients.
 pub const CONNECTIONS_MAX: usize = 1000;

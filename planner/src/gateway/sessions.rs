@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::activity::Activity;
+use meridian_planner_base::advisory::AdvisoryLocks;
+use meridian_planner_base::table_locks::TableLocks;
+use meridian_planner_session::context::GatewayContext;
 use meridian_proto::wire;
 use meridian_proto::wire::sessions_server::{Sessions, SessionsServer};
 use tonic::{Request, Response, Status};
-
-use crate::activity::Activity;
-use crate::advisory::AdvisoryLocks;
-use crate::context::GatewayContext;
-use crate::table_locks::TableLocks;
 
 type Answered<T> = Result<Response<T>, Status>;
 

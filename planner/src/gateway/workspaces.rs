@@ -1,15 +1,14 @@
 //! Ends the workspaces of access nodes that have restarted or died. Their tables would stay claimed otherwise (R16).
-//! A node that was only paused then ends the sessions that had them (`session::abandoned`).
+//! A node that was only paused then ends the sessions that had them (`abandoned.rs` of the session).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
+use meridian_planner_session::context::GatewayContext;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::workspace::Workspace;
 use tracing::debug;
-
-use crate::context::GatewayContext;
 
 /// Wait before another attempt, when a decision holder or a participant does not answer.
 const PAUSE: Duration = Duration::from_millis(500);

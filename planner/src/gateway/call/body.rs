@@ -6,11 +6,11 @@ use axum::body::BodyDataStream;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_client::v1::MESSAGE_BYTES_MAX;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CONNECTION_FAILURE, PROGRAM_LIMIT_EXCEEDED};
 use tokio::time::timeout;
 
 use super::Caller;
-use crate::error::SqlError;
 use crate::gateway::pg::{SHARE_BYTES, STALL_MAX};
 
 /// Silence after which a request is given up, even if nobody waits for its memory.

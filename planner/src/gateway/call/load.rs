@@ -3,16 +3,16 @@
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_session::stream::cancellable;
+use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE, RAISE_EXCEPTION};
 
 use super::Call;
 use super::statements::only;
-use crate::error::SqlError;
 use crate::gateway::columnar::import::{column_type, import};
-use crate::outcome::Outcome;
-use crate::sql::name::Name;
-use crate::stream::cancellable;
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;

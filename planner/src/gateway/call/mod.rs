@@ -15,16 +15,16 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::canceled;
+use meridian_planner_base::panics::caught;
+use meridian_planner_session::Session;
 use meridian_proto::role::Role;
 use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::pg::{DATABASE, Door, Ended, Failure, Held, Peer, Running};
-use crate::error::SqlError;
-use crate::panics::caught;
-use crate::session::Session;
-use crate::sql::errors::canceled;
 
 /// Size of the secret for cancel requests on the SQL port. No client learns it, and none must guess it.
 const SECRET_BYTES: usize = 32;

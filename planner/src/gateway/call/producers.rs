@@ -13,6 +13,7 @@ use arrow::datatypes::Int64Type;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_client::v1::{BatchId, IngestResponse};
+use meridian_planner_base::error::SqlError;
 use meridian_proto::role::{BOOTSTRAP, Role};
 use meridian_proto::sqlstate::{
     DUPLICATE_SCHEMA, DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -23,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Call;
-use crate::error::SqlError;
 use crate::gateway::pg::Door;
 
 const SCHEMA: &str = "_meridian";

@@ -9,6 +9,11 @@ use datafusion::scalar::ScalarValue;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use meridian_client::v1::{size_bytes, slices};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::canceled;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_session::stream::{cancellable, check};
+use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
     CHARACTER_NOT_IN_REPERTOIRE, INTERNAL_ERROR, SYNTAX_ERROR, TRANSACTION_RESOLUTION_UNKNOWN,
@@ -17,13 +22,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Call, Caller};
-use crate::error::SqlError;
 use crate::gateway::columnar::export;
 use crate::gateway::columnar::import::{import, natural_type};
-use crate::outcome::Outcome;
-use crate::sql::Statement;
-use crate::sql::errors::canceled;
-use crate::stream::{cancellable, check};
 
 /// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 2 << 20;

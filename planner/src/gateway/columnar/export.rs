@@ -5,11 +5,11 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::OutputColumn;
 use meridian_proto::SqlType;
 
 use super::import::{exactly, from_texts, to_texts};
-use crate::error::SqlError;
-use crate::outcome::OutputColumn;
 
 /// A field with the SQL type in its metadata.
 pub fn field(name: &str, sql_type: &SqlType) -> Field {

@@ -12,12 +12,11 @@ use arrow::datatypes::{
 use bytes::BytesMut;
 use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_MIN_US};
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::SQL_TYPE_KEY;
-
-use crate::error::SqlError;
 
 /// The SQL type for a field where no table prescribes one.
 pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {

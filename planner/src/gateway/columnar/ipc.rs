@@ -13,10 +13,10 @@ use arrow::ipc::convert::try_fb_to_schema;
 use arrow::ipc::reader::{read_dictionary, read_record_batch};
 use arrow::ipc::root_as_message;
 use bytes::{Buf, Bytes};
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION};
 
 use super::import::natural_type;
-use crate::error::SqlError;
 
 /// Size of a batch after its dictionaries, views and NULL columns are expanded: eight times the largest message.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;

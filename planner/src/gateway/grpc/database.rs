@@ -8,15 +8,15 @@ use meridian_client::v1::{
     DescribeRequest, DescribeResponse, IngestRequest, IngestResponse, QueryRequest, QueryResponse, RowError,
     encode_batch, pack_runs, query_response,
 };
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
 use tonic::{Request, Response, Status};
 
 use super::status::{report_of, status_of};
 use super::{Pending, open};
-use crate::error::SqlError;
 use crate::gateway::call::Call;
 use crate::gateway::call::statements::{Part, Script};
 use crate::gateway::columnar::ipc::{decode_stream, malformed};
-use crate::sql::name::Name;
 
 pub struct Service;
 

@@ -1,6 +1,7 @@
 //! SQL errors as gRPC statuses. The code serves any client; the SDK reads all fields from a trailer.
 
 use meridian_client::v1::{ERROR_TRAILER, ErrorReport};
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{
     DATA_CORRUPTED, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_SCHEMA_NAME,
     PROTOCOL_VIOLATION, QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN, UNDEFINED_TABLE, UNIQUE_VIOLATION,
@@ -8,8 +9,6 @@ use meridian_proto::sqlstate::{
 use prost::Message;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-
-use crate::error::SqlError;
 
 /// Length of each text of an error. Escaped, they stay below the 8 KiB of trailers that gRPC clients accept.
 const TEXT_BYTES_MAX: usize = 900;

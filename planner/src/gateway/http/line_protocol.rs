@@ -7,6 +7,7 @@ use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, TimestampMicrosecondArra
 use arrow::datatypes::DataType;
 use influxdb_line_protocol::{FieldValue, ParsedLine, parse_lines, split_lines};
 use meridian_client::Value;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{
     BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE,
     PROGRAM_LIMIT_EXCEEDED,
@@ -14,7 +15,6 @@ use meridian_proto::sqlstate::{
 use meridian_proto::types::UTC;
 
 use super::points::{Group, Points, Skipped, TIME};
-use crate::error::SqlError;
 
 /// Columns of all groups of a request together. Each takes some 300 bytes, however short its line is.
 const COLUMNS_MAX: usize = 100_000;

@@ -20,6 +20,8 @@ use axum::routing::post;
 use axum::{Extension, Router};
 use flate2::read::MultiGzDecoder;
 use futures::TryStreamExt;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::functions::session::clock_us;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED,
 };
@@ -29,8 +31,6 @@ use tokio::time::timeout;
 
 use self::points::{Points, Skipped};
 use super::call::Caller;
-use crate::error::SqlError;
-use crate::sql::functions::session::clock_us;
 
 /// The table for Prometheus's samples, unless the URL names another.
 const SAMPLES_TABLE: &str = "prometheus";

@@ -2,16 +2,16 @@
 //! the caller's privileges. Senders discard a refused request, so bad points are skipped and the others are kept.
 
 use arrow::array::RecordBatch;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::PUBLIC;
+use meridian_planner_syntax::name::Name;
 use meridian_proto::sqlstate::{
     DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, SERIALIZATION_FAILURE, TOO_MANY_COLUMNS, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
 
-use crate::error::SqlError;
-use crate::exec::catalog::PUBLIC;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::{column_definition, column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
-use crate::sql::name::Name;
 
 /// The time column of all points.
 pub const TIME: &str = "time";

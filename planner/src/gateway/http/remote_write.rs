@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Float64Builder, RecordBatch, StringBuilder, TimestampMillisecondBuilder};
 use arrow::datatypes::{Field, Schema};
 use bytes::Bytes;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::types::UTC;
@@ -13,7 +14,6 @@ use prost::Message;
 use serde_json::{Map, Value};
 
 use super::points::{Group, Points, Skipped, TIME};
-use crate::error::SqlError;
 
 /// The NaN by which Prometheus marks the end of a series. It is stored as NULL, so that aggregates ignore it.
 const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;

@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::password::Verifier;
+use meridian_planner_catalog::actor::{Actor, role_id};
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_session::context::GatewayContext;
 use meridian_proto::role::{BOOTSTRAP_NAME, Privileges, Role};
 use meridian_proto::sqlstate::{
     INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_CATALOG_NAME, INVALID_PASSWORD,
@@ -20,11 +25,6 @@ use super::throttle::Throttle;
 use super::tls::{Identity, Tls};
 use super::wire::Wire;
 use super::{Door, sasl};
-use crate::context::GatewayContext;
-use crate::error::SqlError;
-use crate::exec::actor::{Actor, role_id};
-use crate::password::Verifier;
-use crate::sql::functions::session::clock_us;
 
 /// The only database.
 pub const DATABASE: &str = "meridian";

@@ -2,6 +2,9 @@
 //! written by the modules that create their values, since they are sent by the million.
 
 use bytes::{BufMut, BytesMut};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Notice, OutputColumn};
+use meridian_planner_session::TransactionStatus;
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::data::{FieldDescription, NoData, ParameterDescription, RowDescription};
@@ -12,9 +15,6 @@ use pgwire::messages::response::{
 use pgwire::messages::startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey};
 
 use super::frontend::HEAD_BYTES;
-use crate::error::SqlError;
-use crate::outcome::{Notice, OutputColumn};
-use crate::session::TransactionStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {

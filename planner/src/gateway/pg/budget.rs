@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-
-use crate::error::SqlError;
 
 /// Memory that each connection may use without the budget: 64 MiB for 1000 connections.
 pub const SHARE_BYTES: usize = 64 << 10;

@@ -15,6 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
+use meridian_planner_base::activity::Link;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::peers::{CONNECTION_BITS, pid_bits};
+use meridian_planner_base::supervision::Supervision;
 use meridian_proto::sqlstate::{QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::{NodeId, wire};
 use rand::RngCore;
@@ -24,10 +28,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::failure::{Ended, Failure, shutting_down};
 use super::wire::Wire;
-use crate::activity::Link;
-use crate::error::SqlError;
-use crate::peers::{CONNECTION_BITS, pid_bits};
-use crate::supervision::Supervision;
 
 const CONNECTION_MASK: u32 = (1 << CONNECTION_BITS) - 1;
 /// Code that identifies a cancel request. It follows the length.

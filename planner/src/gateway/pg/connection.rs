@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryReservation;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_session::{Session, TransactionStatus};
+use meridian_planner_syntax::positions::locate;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -13,15 +16,12 @@ use super::budget::Held;
 use super::cancel::{Registered, Running};
 use super::failure::{Ended, Failure, shutting_down};
 use super::frontend::{Frame, Request};
-use super::idle::{self, IdleLimit};
+use super::idle::IdleLimit;
 use super::keepalive::Keepalive;
 use super::portal::{Portal, Saved};
 use super::startup::{Admitted, admit};
 use super::wire::Wire;
-use super::{Door, backend};
-use crate::error::SqlError;
-use crate::session::{Session, TransactionStatus};
-use crate::sql::positions::locate;
+use super::{Door, backend, idle};
 
 /// Time for a terminated session to end by itself. It cannot while its client does not read.
 const TERMINATION_GRACE: Duration = Duration::from_secs(5);

@@ -12,6 +12,9 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::{Bytes, BytesMut};
 use meridian_pgtypes::copy::{CopyDecoder, CopyError, CopyFormat};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::CopyIn;
+use meridian_planner_session::Session;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED};
 use tokio::sync::mpsc::{self, Receiver, Sender, error::TrySendError};
 
@@ -21,9 +24,6 @@ use super::cancel::Running;
 use super::connection::Connection;
 use super::failure::{Ended, Failure};
 use super::wire::{COPY_READ_BYTES, CopyStep, Wire};
-use crate::error::SqlError;
-use crate::outcome::CopyIn;
-use crate::session::Session;
 
 /// Size of a block for the decoder. 350,000 CSV rows of 200 bytes per second are 270 blocks.
 const BLOCK_BYTES_MAX: usize = 256 << 10;

@@ -3,15 +3,16 @@
 use bytes::{BufMut, Bytes};
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyEncoder, CopyFormat, CopyOptions};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{OutputColumn, RowStream};
 
-use super::backend::{self, begin_message, end_message};
+use super::backend;
+use super::backend::{begin_message, end_message};
 use super::cancel::Running;
 use super::connection::Connection;
 use super::failure::Failure;
 use super::rows::next_batch;
 use super::wire::Wire;
-use crate::error::SqlError;
-use crate::outcome::{OutputColumn, RowStream};
 
 /// Sends all rows, and returns the command tag.
 pub async fn send(

@@ -11,6 +11,13 @@ use std::mem;
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use datafusion::execution::memory_pool::MemoryReservation;
+use meridian_planner_base::activity::shown_part;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_logical::parameters::catalog_parameters;
+use meridian_planner_session::{Prepared, Session, TransactionStatus};
+use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
     DUPLICATE_CURSOR, DUPLICATE_PREPARED_STATEMENT, INVALID_CURSOR_NAME, INVALID_SQL_STATEMENT_NAME,
@@ -18,7 +25,6 @@ use meridian_proto::sqlstate::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::backend;
 use super::budget::Held;
 use super::cancel::Running;
 use super::connection::Connection;
@@ -28,14 +34,7 @@ use super::parameters::{declared_type, read_parameter};
 use super::portal::{Portal, PortalState, Saved};
 use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
-use super::{copy_in, copy_out};
-use crate::activity::shown_part;
-use crate::catalog_types::CatalogType;
-use crate::error::SqlError;
-use crate::outcome::{Outcome, OutputColumn};
-use crate::session::{Prepared, Session, TransactionStatus};
-use crate::sql::Statement;
-use crate::sql::parameters::catalog_parameters;
+use super::{backend, copy_in, copy_out};
 
 impl Connection<'_> {
     pub(super) async fn parse(&mut self, name: String, sql: &str, oids: Vec<u32>, held: Held) -> Result<(), Failure> {

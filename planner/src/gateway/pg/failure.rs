@@ -2,9 +2,8 @@
 
 use std::io;
 
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, PROTOCOL_VIOLATION};
-
-use crate::error::SqlError;
 
 /// The end of a connection.
 #[derive(Debug)]

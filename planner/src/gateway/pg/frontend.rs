@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use meridian_pgtypes::Encoding;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
 use super::budget::Held;
 use super::failure::violation;
-use crate::error::SqlError;
 
 /// Maximum size of Query, Parse, Bind and CopyData, including the length: PostgreSQL's `PQ_LARGE_MESSAGE_LIMIT`.
 pub const LARGE_MESSAGE_BYTES_MAX: usize = 0x3fff_fffe;

@@ -3,11 +3,10 @@
 use std::future;
 use std::time::Duration;
 
+use meridian_planner_base::error::SqlError;
+use meridian_planner_session::{Session, TransactionStatus};
 use meridian_proto::sqlstate::{IDLE_IN_TRANSACTION_SESSION_TIMEOUT, IDLE_SESSION_TIMEOUT};
 use tokio::time::{Instant, sleep_until};
-
-use crate::error::SqlError;
-use crate::session::{Session, TransactionStatus};
 
 /// The time by which the next request must arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,10 +4,9 @@
 use std::io;
 use std::time::Duration;
 
+use meridian_planner_session::Session;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-
-use crate::session::Session;
 
 /// The session's `tcp_keepalives_*` and `tcp_user_timeout`. Zero stands for the system's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

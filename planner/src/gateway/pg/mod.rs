@@ -10,31 +10,31 @@
 //! [`waiting_room`] answers clients.
 
 mod access_rules;
-mod admission;
-mod backend;
 mod budget;
+mod failure;
+mod frontend;
+mod backend;
+mod recode;
+mod tls;
+mod wire;
+mod sasl;
+mod throttle;
+mod admission;
 mod cancel;
+mod rows;
+mod portal;
+mod idle;
+mod keepalive;
+mod startup;
 mod connection;
 mod copy_in;
 mod copy_out;
-mod portal;
-mod extended;
-mod failure;
-mod frontend;
-mod idle;
-mod keepalive;
 mod parameters;
+mod extended;
 mod peer;
 mod pipeline;
-mod recode;
-mod rows;
-mod sasl;
 mod simple;
-mod startup;
-mod throttle;
-mod tls;
 mod waiting_room;
-mod wire;
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -42,6 +42,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_session::context::GatewayContext;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -61,8 +63,6 @@ pub(super) use self::tls::HANDSHAKE;
 pub use self::waiting_room::WaitingRoom;
 use self::wire::Wire;
 use super::counters::Counters;
-use crate::context::GatewayContext;
-use crate::error::SqlError;
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, which an immediate retry would not cure.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

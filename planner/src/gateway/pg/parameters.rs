@@ -6,12 +6,11 @@
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, from_binary, from_text};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::functions::convert::cast_value;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
-
-use crate::catalog_types::CatalogType;
-use crate::error::SqlError;
-use crate::sql::functions::convert::cast_value;
 
 const OID_JSON: u32 = 114;
 /// OID of `oid[]`.

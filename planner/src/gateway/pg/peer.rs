@@ -4,6 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::password::Verifier;
+use meridian_planner_session::session::meta_deadline;
 use meridian_proto::role::Role;
 use meridian_proto::wire::SessionEncryption;
 use rustls::CommonState;
@@ -15,9 +18,6 @@ use super::Door;
 use super::access_rules::Visitor;
 use super::admission::{DATABASE, Login};
 use super::tls::{Identity, encryption};
-use crate::error::SqlError;
-use crate::password::Verifier;
-use crate::session::meta_deadline;
 
 /// The other end of a connection.
 pub struct Peer {

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::Encoding;
+use meridian_planner_session::session::Bound;
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
@@ -15,7 +16,6 @@ use super::failure::Failure;
 use super::frontend::{Bind, Frame, HEAD_BYTES, Head, Request, Target};
 use super::portal::Saved;
 use super::rows::resolve_formats;
-use crate::session::Bound;
 
 /// Fewest executions of a batch. A batch waits for a disk, which takes as long as a few lookups.
 const EXECUTIONS_MIN: usize = 4;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
+use meridian_planner_session::Prepared;
 use tokio_util::sync::CancellationToken;
 
 use super::budget::Held;
 use super::rows::RowSource;
-use crate::session::Prepared;
 
 /// A prepared statement.
 #[derive(Clone)]

@@ -91,10 +91,10 @@ pub fn recode_row(output: &mut BytesMut, start: usize, texts: &[bool], encoding:
 
 #[cfg(test)]
 mod tests {
-    use super::super::backend;
     use super::*;
-    use crate::error::SqlError;
-    use crate::outcome::OutputColumn;
+    use crate::gateway::pg::backend;
+    use meridian_planner_base::error::SqlError;
+    use meridian_planner_base::outcome::OutputColumn;
 
     #[test]
     fn messages_are_rewritten_whole() {

@@ -4,14 +4,14 @@ use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use futures::StreamExt;
 use meridian_pgtypes::{ColumnWriter, DataRowWriter, Encoder, Encoding, Format};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{OutputColumn, RowStream};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
 use super::cancel::Running;
 use super::failure::Failure;
 use super::recode::{is_text, recode_row};
 use super::wire::Wire;
-use crate::error::SqlError;
-use crate::outcome::{OutputColumn, RowStream};
 
 /// A result that is sent in one or more parts, as Execute asks for them.
 pub struct RowSource {

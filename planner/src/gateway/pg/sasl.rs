@@ -1,14 +1,14 @@
 //! The login of a client by SCRAM-SHA-256.
 
 use bytes::Bytes;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::password::{Exchange, Verifier};
 use pgwire::messages::startup::Authentication;
 
 use super::backend;
 use super::failure::{Ended, violation};
 use super::frontend::utf8;
 use super::wire::Wire;
-use crate::error::SqlError;
-use crate::password::{Exchange, Verifier};
 
 const PLAIN: &str = "SCRAM-SHA-256";
 /// The same with channel binding, which shows that nobody stands between client and server.

@@ -1,17 +1,15 @@
 //! The simple query protocol. A text may have several statements, each of which is answered completely before the next
 //! one starts.
 
+use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
+use meridian_planner_syntax::statement::Statement;
 use tokio_util::sync::CancellationToken;
 
-use super::backend;
 use super::cancel::Running;
 use super::connection::Connection;
-use super::copy_in;
-use super::copy_out;
 use super::failure::Failure;
 use super::rows::RowSource;
-use crate::outcome::{Outcome, OutputColumn, RowStream};
-use crate::sql::Statement;
+use super::{backend, copy_in, copy_out};
 
 impl Connection<'_> {
     pub(super) async fn query(&mut self, sql: &str) -> Result<(), Failure> {

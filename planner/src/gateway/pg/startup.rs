@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BufMut;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_session::Session;
 use meridian_proto::role::Role;
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INVALID_AUTHORIZATION_SPECIFICATION, TOO_MANY_CONNECTIONS};
 use meridian_proto::wire::SignalSessionRequest;
@@ -18,8 +20,6 @@ use super::frontend::utf8;
 use super::tls::{Identity, Tls};
 use super::wire::Wire;
 use super::{Door, backend};
-use crate::error::SqlError;
-use crate::session::Session;
 
 /// Maximum size of a start-up packet: PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
 const PACKET_BYTES_MAX: usize = 10_000;

@@ -5,10 +5,9 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
 use tokio::time::Instant;
-
-use crate::error::SqlError;
 
 /// Wrong passwords of an address that slow nothing down.
 const FAILURES_FREE: u32 = 10;

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
@@ -18,7 +19,6 @@ use super::startup::{Opening, negotiate};
 use super::tls::Identity;
 use super::wire::Wire;
 use super::{ACCEPT_PAUSE, farewell};
-use crate::error::SqlError;
 use crate::gateway::counters::Counters;
 
 /// Number of clients that are answered at the same time. Further ones wait in the kernel.

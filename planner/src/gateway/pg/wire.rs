@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_pgtypes::Encoding;
+use meridian_planner_base::error::SqlError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -18,7 +19,6 @@ use super::failure::{Ended, violation};
 use super::frontend::{Frame, HEAD_BYTES, Head};
 use super::recode::recode;
 use super::tls::{HANDSHAKE, Identity, Tls};
-use crate::error::SqlError;
 use crate::gateway::counters::Counters;
 
 /// Maximum size of a read.

@@ -4,10 +4,10 @@ use axum::http::header::{AUTHORIZATION, ORIGIN};
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION};
 
-use crate::error::SqlError;
 use crate::gateway::http::parameter;
 
 /// A request without credentials asks for the first superuser without a password, which only a `trust` rule grants.

@@ -19,6 +19,7 @@ use futures::FutureExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -31,9 +32,8 @@ use tracing::debug;
 
 use self::credentials::credentials;
 use super::call::{Caller, producers};
-use super::pg::{self, Door, HANDSHAKE, Peer};
-use super::{grpc, http};
-use crate::error::SqlError;
+use super::pg::{Door, HANDSHAKE, Peer};
+use super::{grpc, http, pg};
 
 /// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
 const HTTP_IDLE_MAX: Duration = Duration::from_secs(600);

@@ -2,10 +2,10 @@
 //! It grants nothing: the statement runs as whoever presents it.
 
 use bytes::Bytes;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use prost::Message;
 
-use crate::error::SqlError;
 use crate::gateway::call::statements::Script;
 use crate::gateway::columnar::ipc::decode_stream;
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray, UInt8Array};
 use arrow_flight::sql::UpdateDeleteRules;
 use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ForeignKey, ReferenceAction};
 
-use crate::error::SqlError;
 use crate::gateway::pg::DATABASE;
 
 /// The catalog, schema and name of the table that a request asks for. `None` matches any.

@@ -10,19 +10,20 @@ use arrow_flight::sql::{
     Command, CommandGetTables, Nullable, Searchable, SqlInfo, SqlSupportedTransaction, XdbcDataType,
 };
 use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::PUBLIC;
+use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
-use super::keys::{self, Wanted};
-use crate::error::SqlError;
-use crate::exec::catalog::PUBLIC;
+use super::keys;
+use super::keys::Wanted;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::qualified;
 use crate::gateway::columnar::export;
 use crate::gateway::pg::DATABASE;
-use crate::sql::name::Name;
 
 const TABLE: &str = "TABLE";
 const VIEW: &str = "VIEW";

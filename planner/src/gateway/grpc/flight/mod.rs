@@ -26,13 +26,13 @@ use arrow_flight::{
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use tonic::{Request, Response, Status, Streaming};
 
 use self::handle::{Handle, decode, encode};
 use self::queries::Queries;
 use super::{Pending, open, status_of};
-use crate::error::SqlError;
 use crate::gateway::call::Caller;
 use crate::gateway::call::statements::Part;
 

@@ -11,20 +11,20 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{TryFutureExt, TryStreamExt};
 use meridian_client::v1::encode_batch;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_session::stream::cancellable;
+use meridian_planner_syntax::name::Name;
 use meridian_proto::sqlstate::INVALID_CATALOG_NAME;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::handle::{Handle, decode, encode};
-use crate::error::SqlError;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::{column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
 use crate::gateway::columnar::ipc::{Decoder, Joined, malformed};
 use crate::gateway::grpc::status::of_request;
 use crate::gateway::pg::DATABASE;
-use crate::sql::name::Name;
-use crate::stream::cancellable;
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
 

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::stream::BoxStream;
+use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::Handle;
-use crate::error::SqlError;
 use crate::gateway::call::Caller;
 use crate::gateway::call::statements::Part;
 

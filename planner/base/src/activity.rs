@@ -1,0 +1,247 @@
+//! Activity of the clients on this access node, for `pg_stat_activity`, and signals to them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use meridian_proto::{TransactionId, wire};
+
+use crate::peers::Peers;
+use crate::settings::Settings;
+
+/// Maximum number of bytes of a statement's text that are stored, as in PostgreSQL.
+const QUERY_BYTES_MAX: usize = 1024;
+
+/// All connected clients, by the process numbers of their sessions.
+#[derive(Debug, Default)]
+pub struct Activity {
+    clients: Mutex<BTreeMap<i32, Arc<Client>>>,
+    /// `None` for statements that are planned without a cluster.
+    pub peers: Option<Peers>,
+    /// Start of this access node.
+    pub started_us: i64,
+}
+
+/// The connection of a session, as its door offers it to other sessions.
+pub trait Link: std::fmt::Debug + Send + Sync {
+    /// Cancels the statement or ends the connection. Returns false for a wrong secret.
+    fn signal(&self, request: &wire::SignalSessionRequest) -> bool;
+
+    fn encryption(&self) -> Option<wire::SessionEncryption>;
+}
+
+#[derive(Debug)]
+pub struct Client {
+    pub user: String,
+    pub address: Option<SocketAddr>,
+    pub connected_us: i64,
+    /// Settings of the session, which contain `application_name`.
+    pub settings: Arc<Mutex<Settings>>,
+    doing: Mutex<Doing>,
+    kept: Mutex<Vec<Weak<Kept>>>,
+    link: OnceLock<Box<dyn Link>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Doing {
+    /// State as PostgreSQL names it; empty before the first statement.
+    pub state: &'static str,
+    pub changed_us: i64,
+    /// Text of the running statement, or of the last one.
+    pub query: String,
+    pub query_us: i64,
+    pub transaction_us: Option<i64>,
+    /// The latest transaction on the data nodes.
+    pub writes: Option<TransactionId>,
+    /// Identifier of the snapshot that the open transaction keeps.
+    pub snapshot: Option<String>,
+    pub has_exported: bool,
+}
+
+/// A row of `pg_prepared_statements` or `pg_cursors`. It is listed until it is dropped.
+#[derive(Debug)]
+pub struct Kept {
+    pub name: String,
+    pub query: String,
+    pub created_us: i64,
+    pub kind: KeptKind,
+}
+
+#[derive(Debug)]
+pub enum KeptKind {
+    Statement { types: Vec<u32>, is_from_sql: bool },
+    Cursor { holds: bool, scrolls: bool },
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Activity {
+    pub fn new(peers: Peers, started_us: i64) -> Self {
+        Self { clients: Mutex::default(), peers: Some(peers), started_us }
+    }
+
+    /// Signals a session of this node. Returns whether the session got the signal.
+    pub fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
+        let client = lock(&self.clients).get(&request.pid).cloned();
+        client.is_some_and(|client| client.link.get().is_some_and(|link| link.signal(request)))
+    }
+
+    /// Changes the entry of a session; `None` if the session is not listed.
+    pub fn note<T>(&self, pid: i32, change: impl FnOnce(&mut Doing) -> T) -> Option<T> {
+        let client = lock(&self.clients).get(&pid).cloned()?;
+        Some(change(&mut lock(&client.doing)))
+    }
+
+    /// The prepared statements and cursors of the session that owns these settings.
+    pub fn kept_by(&self, settings: &Arc<Mutex<Settings>>) -> Vec<Arc<Kept>> {
+        let client = lock(&self.clients).values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
+        client.map(|client| lock(&client.kept).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
+    }
+
+    pub fn clients(&self) -> Vec<(i32, Arc<Client>)> {
+        lock(&self.clients).iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
+    }
+
+    pub fn enter(
+        self: &Arc<Self>,
+        pid: i32,
+        user: &str,
+        address: Option<SocketAddr>,
+        settings: &Arc<Mutex<Settings>>,
+        now_us: i64,
+    ) -> Present {
+        let client = Arc::new(Client {
+            user: user.to_owned(),
+            address,
+            connected_us: now_us,
+            settings: Arc::clone(settings),
+            doing: Mutex::default(),
+            kept: Mutex::default(),
+            link: OnceLock::new(),
+        });
+        lock(&self.clients).insert(pid, Arc::clone(&client));
+        Present { activity: Arc::clone(self), pid, client }
+    }
+}
+
+impl Client {
+    pub fn listed(&self, pid: i32) -> wire::SessionActivity {
+        let doing = self.doing();
+        let time = |us: i64| (us != 0).then_some(us);
+        wire::SessionActivity {
+            pid,
+            user: self.user.clone(),
+            application: lock(&self.settings).text("application_name").to_owned(),
+            client_address: self.address.map(|address| address.ip().to_canonical().to_string()),
+            client_port: self.address.map(|address| address.port().into()),
+            connected_us: self.connected_us,
+            transaction_us: doing.transaction_us.or((doing.state == "active").then_some(doing.query_us)),
+            query_us: time(doing.query_us),
+            changed_us: time(doing.changed_us),
+            state: (!doing.state.is_empty()).then(|| doing.state.to_owned()),
+            query: doing.query,
+            encryption: self.link.get().and_then(|link| link.encryption()),
+            producer: doing.writes.map_or(0, |id| id.producer.0),
+            sequence: doing.writes.map_or(0, |id| id.sequence.0),
+            exported_snapshot: doing.snapshot.filter(|_| doing.has_exported),
+        }
+    }
+
+    pub(crate) fn doing(&self) -> Doing {
+        lock(&self.doing).clone()
+    }
+}
+
+/// A connected client. Dropping this removes it from the list.
+#[derive(Debug)]
+pub struct Present {
+    activity: Arc<Activity>,
+    pid: i32,
+    client: Arc<Client>,
+}
+
+impl Present {
+    pub fn attach(&self, link: Box<dyn Link>) {
+        self.client.link.get_or_init(|| link);
+    }
+
+    /// Lists a prepared statement or a cursor that the running statement creates.
+    pub fn list(&self, name: &str, kind: KeptKind) -> Arc<Kept> {
+        let Doing { query, query_us, .. } = self.client.doing();
+        let new = Arc::new(Kept { name: name.to_owned(), query, created_us: query_us, kind });
+        let mut all = lock(&self.client.kept);
+        if all.len() == all.capacity() {
+            all.retain(|kept| kept.strong_count() > 0);
+        }
+        all.push(Arc::downgrade(&new));
+        new
+    }
+
+    pub fn note_snapshot(&self, id: Option<String>) {
+        let mut doing = lock(&self.client.doing);
+        doing.has_exported &= doing.snapshot == id;
+        doing.snapshot = id;
+    }
+
+    /// The text of the running statement, without secrets.
+    pub fn query(&self) -> String {
+        self.client.doing().query
+    }
+
+    /// Notes the start of a statement. `query` is `None` if its text was noted before.
+    pub fn begin(&self, query: Option<&str>, now_us: i64) {
+        let mut doing = lock(&self.client.doing);
+        if let Some(query) = query {
+            doing.query.clear();
+            doing.query.push_str(shown_part(query));
+        }
+        (doing.state, doing.query_us, doing.changed_us) = ("active", now_us, now_us);
+    }
+
+    /// Notes the end of a statement. `transaction_us` is the start of the transaction that is still open.
+    pub fn rest(&self, transaction_us: Option<i64>, has_failed: bool, now_us: i64) {
+        let mut doing = lock(&self.client.doing);
+        doing.state = match transaction_us {
+            None => "idle",
+            Some(_) if has_failed => "idle in transaction (aborted)",
+            Some(_) => "idle in transaction",
+        };
+        (doing.transaction_us, doing.changed_us) = (transaction_us, now_us);
+    }
+}
+
+impl Drop for Present {
+    fn drop(&mut self) {
+        lock(&self.activity.clients).remove(&self.pid);
+    }
+}
+
+/// The part of a statement that other roles and the log may see. It ends before the first string after PASSWORD.
+pub fn shown_part(query: &str) -> &str {
+    const WORD: &[u8] = b"password";
+    let query = &query[..query.floor_char_boundary(QUERY_BYTES_MAX)];
+    let word = query.as_bytes().windows(WORD.len()).position(|window| window.eq_ignore_ascii_case(WORD));
+    let secret = word.and_then(|word| Some(word + query[word..].find(['\'', '"', '$'])?));
+    &query[..secret.unwrap_or(query.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_seen_as_long_as_it_is_there() {
+        let activity = Arc::new(Activity::default());
+        let settings = Arc::new(Mutex::new(Settings::new("meridian", &[]).unwrap()));
+        let present = activity.enter(7, "meridian", None, &settings, 1);
+        present.begin(Some(&"ü".repeat(600)), 2);
+        let doing = activity.clients()[0].1.doing();
+        assert_eq!((doing.state, doing.query.len(), doing.query_us), ("active", 1024, 2));
+        present.rest(Some(2), false, 3);
+        assert_eq!(activity.clients()[0].1.doing().state, "idle in transaction");
+        drop(present);
+        assert!(activity.clients().is_empty());
+    }
+}

@@ -1,0 +1,80 @@
+//! Session state that a statement's expressions can read. It is fixed when the statement starts.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meridian_pgtypes::Format;
+use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
+
+use crate::advisory::AdvisoryLocks;
+use crate::error::SqlError;
+use crate::outcome::{Notice, Notices};
+use crate::sequences::Sequences;
+use crate::settings::Settings;
+
+#[derive(Clone, Debug)]
+pub struct Environment {
+    /// Settings, shared with the session because `set_config` changes them.
+    pub settings: Arc<Mutex<Settings>>,
+    /// Notices for the client.
+    pub notices: Notices,
+    /// Whether the transaction is read-only.
+    pub read_only: bool,
+    /// The role that the statement runs as.
+    pub user: String,
+    /// The role that the session belongs to.
+    pub session_user: String,
+    pub database: String,
+    pub pid: i32,
+    pub locks: Arc<AdvisoryLocks>,
+    pub sequences: Arc<Sequences>,
+    /// Formats for reading and writing texts. Its `now_us` is the start of the transaction.
+    pub format: Arc<Format>,
+    pub transaction_us: i64,
+    pub statement_us: i64,
+}
+
+impl Environment {
+    pub fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Refuses a function in a read-only transaction.
+    pub fn check_may_write(&self, function: &str) -> Result<(), SqlError> {
+        if !self.read_only {
+            return Ok(());
+        }
+        Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction")))
+    }
+
+    pub fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
+        let notice =
+            Notice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+    }
+
+    /// The time zone's name in the form that `timezone()` reads; `None` for UTC.
+    pub fn zone(&self) -> Option<String> {
+        let zone = &self.format.time_zone;
+        match zone.fixed_offset_s() {
+            Some(0) => None,
+            // POSIX offsets are positive west of Greenwich. Without letters, `make_timestamptz` would count eastwards.
+            Some(east) => {
+                let (sign, size) = (if east > 0 { '-' } else { '+' }, east.unsigned_abs());
+                Some(format!("UTC{sign}{:02}:{:02}:{:02}", size / 3600, size / 60 % 60, size % 60))
+            }
+            None => Some(zone.name().to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fixtures::environment;
+
+    #[test]
+    fn zones_are_named_as_timezone_reads_them() {
+        assert_eq!(environment("UTC").zone(), None);
+        assert_eq!(environment("Europe/Berlin").zone().as_deref(), Some("Europe/Berlin"));
+        assert_eq!(environment("5.5").zone().as_deref(), Some("UTC-05:30:00"));
+    }
+}

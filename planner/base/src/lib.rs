@@ -1,0 +1,27 @@
+//! What all parts of the planner stand on: errors, results, settings, and the state that the sessions of an access node
+//! share, such as locks and sequences. This crate knows no statement and no plan.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod at_once;
+pub mod error;
+pub mod catalog_types;
+pub mod outcome;
+pub mod panics;
+pub mod supervision;
+pub mod settings;
+pub mod peers;
+pub mod activity;
+pub mod advisory;
+pub mod waits;
+pub mod table_locks;
+pub mod password;
+pub mod schedule;
+pub mod sequences;
+pub mod missing;
+pub mod errors;
+pub mod environment;
+pub mod role_memory;
+
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixtures;

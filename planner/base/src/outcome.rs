@@ -1,0 +1,150 @@
+//! Results of a session's statements. Each door of the gateway converts them to its own messages.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use futures::Stream;
+use meridian_pgtypes::copy::CopyOptions;
+use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::OUT_OF_MEMORY;
+
+use crate::catalog_types::CatalogType;
+use crate::error::SqlError;
+
+/// The batches of a result. Dropping the stream cancels the statement on all nodes.
+pub type RowStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, SqlError>> + Send>>;
+
+/// A column of a result, as clients see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputColumn {
+    pub name: String,
+    pub sql_type: SqlType,
+    /// Type of a column whose type exists only in catalogs. `sql_type` is then the type in which its values are stored.
+    pub catalog_type: Option<CatalogType>,
+    /// OID of the column's enum type, whose values are stored as texts.
+    pub enum_oid: Option<u32>,
+    /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
+    pub typmod: i32,
+    /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
+    pub table_oid: u32,
+    pub attnum: i16,
+}
+
+impl OutputColumn {
+    /// The type's `pg_type.oid`.
+    #[must_use]
+    pub fn type_oid(&self) -> u32 {
+        self.enum_oid.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
+    }
+
+    /// The type's `pg_type.typlen`.
+    #[must_use]
+    pub fn type_length(&self) -> i16 {
+        self.catalog_type.map_or_else(|| self.sql_type.typlen(), CatalogType::typlen)
+    }
+}
+
+/// The result of one statement.
+pub enum Outcome {
+    /// Rows. The door appends their number to `tag`: `SELECT` becomes `SELECT 5`.
+    Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: &'static str },
+    /// No rows. `tag` is the complete command tag, such as `CREATE TABLE`, `INSERT 0 3` or `BEGIN`.
+    Done { tag: String },
+    /// A request for COPY data from the client. The door decodes it, and passes batches to `Session::copy_batch`.
+    CopyIn(CopyIn),
+    /// Rows as COPY data. The tag is `COPY n`.
+    CopyOut { options: CopyOptions, columns: Vec<OutputColumn>, rows: RowStream },
+    /// An empty query string.
+    Empty,
+}
+
+/// A COPY FROM STDIN that has started.
+pub struct CopyIn {
+    /// Name of the table, for error contexts.
+    pub table: String,
+    pub options: CopyOptions,
+    /// Names and types of the columns that the client sends, in its order.
+    pub columns: Vec<(String, SqlType)>,
+    /// Type modifiers of these columns.
+    pub modifiers: Vec<Option<Modifier>>,
+}
+
+/// Notices of one session, shared with the functions of its statements.
+pub type Notices = Arc<Mutex<NoticeQueue>>;
+
+/// Most notices of one statement. Further ones are dropped.
+const NOTICES_MAX: usize = 100_000;
+/// Bytes of notices that need no reservation, so that a few of them pass beside a full pool.
+const NOTICE_BYTES_UNRESERVED: usize = 1 << 20;
+
+/// Notices that wait for the end of their statement.
+#[derive(Debug, Default)]
+pub struct NoticeQueue {
+    notices: Vec<Notice>,
+    raised_bytes: usize,
+    memory: Option<MemoryReservation>,
+}
+
+impl NoticeQueue {
+    /// Adds a notice of our own, which is short.
+    pub fn push(&mut self, notice: Notice) {
+        if self.notices.len() < NOTICES_MAX {
+            self.notices.push(notice);
+        }
+    }
+
+    /// Adds a notice of a user's code, which may have any length.
+    pub fn raise(&mut self, notice: Notice, pool: &Arc<dyn MemoryPool>) -> Result<(), SqlError> {
+        if self.notices.len() >= NOTICES_MAX {
+            return Ok(());
+        }
+        // Twice, since the texts are copied into the connection's output.
+        let bytes = self.raised_bytes + 2 * (notice.message.len() + notice.hint.as_ref().map_or(0, String::len));
+        if bytes > NOTICE_BYTES_UNRESERVED {
+            let memory = self.memory.get_or_insert_with(|| MemoryConsumer::new("notices").register(pool));
+            memory.try_resize(bytes).map_err(|_| {
+                SqlError::new(OUT_OF_MEMORY, "out of memory")
+                    .with_detail("The notices of a statement are held until its end.")
+                    .with_hint("Raise fewer notices, or set \"client_min_messages\" above their level.")
+            })?;
+        }
+        self.raised_bytes = bytes;
+        self.notices.push(notice);
+        Ok(())
+    }
+
+    pub fn take(&mut self) -> Vec<Notice> {
+        std::mem::take(self).notices
+    }
+}
+
+/// A NOTICE or WARNING, which is sent before the result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// `NOTICE`, `WARNING`.
+    pub severity: &'static str,
+    pub sqlstate: String,
+    pub message: String,
+    pub hint: Option<String>,
+}
+
+/// A text within a record, quoted as by `record_out`.
+pub fn record_field(text: &str) -> String {
+    let plain = !text.is_empty() && !text.contains(|c: char| "\"\\(),".contains(c) || c.is_whitespace());
+    if plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\"")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_quoted_where_they_must_be() {
+        assert_eq!(record_field("conditions"), "conditions");
+        assert_eq!(record_field("a b\"c"), "\"a b\"\"c\"");
+    }
+}

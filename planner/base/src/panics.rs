@@ -1,0 +1,50 @@
+//! Converts a panic while a statement is planned or executed to an error of that statement. The connection and the
+//! session continue.
+
+use std::any::Any;
+use std::future::Future;
+use std::panic::AssertUnwindSafe;
+
+use futures::FutureExt;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
+use tracing::error;
+
+use crate::error::SqlError;
+
+/// Awaits `work`; fails with XX000 if it panics.
+pub async fn caught<T>(work: impl Future<Output = Result<T, SqlError>>) -> Result<T, SqlError> {
+    match AssertUnwindSafe(work).catch_unwind().await {
+        Ok(result) => result,
+        Err(panic) => Err(of_panic(panic.as_ref())),
+    }
+}
+
+fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    let text = text.unwrap_or("unknown");
+    error!(panic = text, "a statement panicked; it is given up, its connection goes on");
+    // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
+    if text.contains("offset overflow") {
+        return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
+            .with_hint("Join fewer rows, or leave the long values out.");
+    }
+    SqlError::new(INTERNAL_ERROR, format!("internal error: {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_is_an_error() {
+        let error = caught(async { Err::<(), _>(SqlError::new("42601", "no")) }).await.unwrap_err();
+        assert_eq!(error.sqlstate, "42601");
+        fn broken(text: &'static str) -> Result<(), SqlError> {
+            std::panic::panic_any(text)
+        }
+        let panics = |text: &'static str| caught(async move { broken(text) });
+        let error = panics("string array").await.unwrap_err();
+        assert_eq!((error.sqlstate.as_str(), error.message.as_str()), ("XX000", "internal error: string array"));
+        assert_eq!(panics("offset overflow").await.unwrap_err().sqlstate, "54000");
+    }
+}

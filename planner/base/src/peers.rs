@@ -1,0 +1,107 @@
+//! Calls to all access nodes about their sessions. The own node is called like the others, through memory.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_proto::catalog::{Node, NodeRole, NodeState};
+use meridian_proto::wire::sessions_client::SessionsClient;
+use meridian_proto::{NodeId, Refusal, wire};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+/// Longest wait for an access node's answer. The node only reads its memory.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Low bits of a process number, which count the connections of a node. The node's id stands above them.
+pub const CONNECTION_BITS: u32 = 20;
+
+#[derive(Clone)]
+pub struct Peers {
+    pub cluster: Cluster,
+    pub node: NodeId,
+}
+
+impl Peers {
+    /// The sessions of all access nodes that live.
+    pub async fn sessions(&self) -> Result<Vec<wire::SessionActivity>, Refusal> {
+        let ask = |node: Arc<Node>| async move {
+            answer(&node, self.client(&node).list_sessions(wire::ListSessionsRequest {})).await
+        };
+        let answers = try_join_all(self.live().into_iter().map(ask)).await?;
+        Ok(answers.into_iter().flat_map(|answer| answer.sessions).collect())
+    }
+
+    /// Brings a signal to the node of its session. Returns whether the session got it.
+    pub async fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
+        let bits = request.pid.cast_unsigned() >> CONNECTION_BITS;
+        let mut nodes = access_nodes(&self.cluster.catalog.current());
+        nodes.retain(|node| pid_bits(node.id) == bits);
+        let ask =
+            |node: Arc<Node>| async move { answer(&node, self.client(&node).signal_session(request.clone())).await };
+        join_all(nodes.into_iter().map(ask)).await.iter().flatten().any(|answer| answer.is_delivered)
+    }
+
+    /// The advisory locks of the sessions on `nodes`, with one key or with all.
+    pub async fn locks(
+        &self,
+        nodes: Vec<Arc<Node>>,
+        key: Option<wire::AdvisoryKey>,
+    ) -> Result<Vec<wire::AdvisoryLock>, Refusal> {
+        let ask = |node: Arc<Node>| async move {
+            answer(&node, self.client(&node).list_advisory_locks(wire::ListAdvisoryLocksRequest { key })).await
+        };
+        let answers = try_join_all(nodes.into_iter().map(ask)).await?;
+        Ok(answers.into_iter().flat_map(|answer| answer.locks).collect())
+    }
+
+    pub(crate) async fn table_locks(
+        &self,
+        node: &Node,
+        request: wire::ListTableLocksRequest,
+    ) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+        Ok(answer(node, self.client(node).list_table_locks(request)).await?.locks)
+    }
+
+    /// The requests for tables on all access nodes that live.
+    pub async fn all_table_locks(&self) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+        let ask =
+            |node: Arc<Node>| async move { self.table_locks(&node, wire::ListTableLocksRequest::default()).await };
+        Ok(try_join_all(self.live().into_iter().map(ask)).await?.concat())
+    }
+
+    /// The access nodes that do not count as dead.
+    pub fn live(&self) -> Vec<Arc<Node>> {
+        let mut nodes = access_nodes(&self.cluster.catalog.current());
+        nodes.retain(|node| node.state != NodeState::Dead || node.id == self.node);
+        nodes
+    }
+
+    fn client(&self, node: &Node) -> SessionsClient<Channel> {
+        SessionsClient::new(self.cluster.channels.channel(&node.address)).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").field("node", &self.node).finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn access_nodes(view: &CatalogView) -> Vec<Arc<Node>> {
+    view.nodes().filter(|node| node.role == NodeRole::Access).cloned().collect()
+}
+
+/// The part of a node's id that the process numbers of its sessions hold.
+pub fn pid_bits(node: NodeId) -> u32 {
+    u32::try_from(node.0 % (1 << (31 - CONNECTION_BITS))).unwrap_or_default()
+}
+
+async fn answer<T>(node: &Node, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Refusal> {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        _ => Err(Refusal::Unavailable(format!("access node {} does not answer about its sessions", node.name))),
+    }
+}

@@ -1,0 +1,70 @@
+//! The memory of a role with a limit: a pool of its own within the pool of the access node.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
+use meridian_fragment::OperatorPool;
+use meridian_proto::role::Role;
+
+use crate::settings::{ROLE_MEMORY, Settings};
+
+/// Every reservation counts in both pools, and either may refuse it.
+#[derive(Debug)]
+pub struct RolePool {
+    pub role: OperatorPool,
+    pub node: Arc<dyn MemoryPool>,
+}
+
+/// The role's limit; 0 for none. Only the catalog counts, since a client chooses its session's settings.
+pub fn limit_kib(role: &Role) -> u64 {
+    let setting = role.settings.iter().find(|(name, _)| name == ROLE_MEMORY);
+    let parsed = setting.and_then(|setting| Settings::new(&role.name, std::slice::from_ref(setting)).ok());
+    parsed.map_or(0, |settings| settings.number(ROLE_MEMORY))
+}
+
+impl MemoryPool for RolePool {
+    fn name(&self) -> &str {
+        ROLE_MEMORY
+    }
+
+    fn register(&self, consumer: &MemoryConsumer) {
+        self.role.register(consumer);
+        self.node.register(consumer);
+    }
+
+    fn unregister(&self, consumer: &MemoryConsumer) {
+        self.role.unregister(consumer);
+        self.node.unregister(consumer);
+    }
+
+    fn grow(&self, reservation: &MemoryReservation, additional: usize) {
+        self.role.grow(reservation, additional);
+        self.node.grow(reservation, additional);
+    }
+
+    fn shrink(&self, reservation: &MemoryReservation, shrink: usize) {
+        self.role.shrink(reservation, shrink);
+        self.node.shrink(reservation, shrink);
+    }
+
+    fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
+        self.role.try_grow(reservation, additional)?;
+        self.node.try_grow(reservation, additional).inspect_err(|_| self.role.shrink(reservation, additional))
+    }
+
+    fn reserved(&self) -> usize {
+        self.role.reserved()
+    }
+
+    fn memory_limit(&self) -> MemoryLimit {
+        self.role.memory_limit()
+    }
+}
+
+impl fmt::Display for RolePool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} within {}", self.role, self.node)
+    }
+}

@@ -1,0 +1,181 @@
+//! Values of sequences. A gateway reserves them in ranges, so that not every row waits for the catalog. Values that are
+//! left when it stops are lost.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+use meridian_client::cluster::Cluster;
+use meridian_proto::Refusal;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::object::{Sequence, SequenceRange};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::Instant;
+
+use crate::error::SqlError;
+
+/// Maximum wait for the meta group.
+const META_TIMEOUT: Duration = Duration::from_secs(15);
+/// Minimum number of values that are reserved at once.
+const RANGE: u64 = 32;
+
+#[derive(Default)]
+pub struct Sequences {
+    /// The cluster, with the runtime for its asynchronous calls. `None` without a catalog to ask.
+    catalog: Option<(Cluster, Handle)>,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    ranges: HashMap<u32, SequenceRange>,
+    /// Sequences of open transactions, which the catalog does not know yet.
+    pending: HashMap<u32, Sequence>,
+
+    /// Last value that a session got from a sequence, by session and sequence.
+    given: HashMap<(i32, u32), i64>,
+    last: HashMap<i32, u32>,
+}
+
+impl std::fmt::Debug for Sequences {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Sequences")
+    }
+}
+
+impl Sequences {
+    pub fn new(cluster: Cluster) -> Self {
+        Self { catalog: Handle::try_current().ok().map(|runtime| (cluster, runtime)), inner: Mutex::default() }
+    }
+
+    /// The next `count` values of a sequence, for a session.
+    pub fn next(&self, session: i32, oid: u32, count: usize) -> Result<Vec<i64>, SqlError> {
+        let mut values = Vec::with_capacity(count);
+        while values.len() < count {
+            let missing = (count - values.len()) as u64;
+            let range = self.lock().take(oid, missing);
+            let range = match range {
+                Some(range) => range?,
+                None => {
+                    let taken = self.allocate(oid, missing.max(RANGE))?;
+                    self.lock().ranges.insert(oid, taken);
+                    continue;
+                }
+            };
+            values.extend((0..range.count).map(|number| range.first + range.increment * number as i64));
+        }
+        if let Some(last) = values.last() {
+            let mut inner = self.lock();
+            inner.given.insert((session, oid), *last);
+            inner.last.insert(session, oid);
+        }
+        Ok(values)
+    }
+
+    /// The last value that the session got from a sequence, or from any.
+    pub fn current(&self, session: i32, oid: Option<u32>) -> Option<i64> {
+        let inner = self.lock();
+        let oid = oid.or_else(|| inner.last.get(&session).copied())?;
+        inner.given.get(&(session, oid)).copied()
+    }
+
+    /// Restarts a sequence at `next`. Reserved values are discarded.
+    pub fn restart(&self, session: i32, oid: u32, next: Option<i64>, current: Option<i64>) {
+        let mut inner = self.lock();
+        inner.ranges.remove(&oid);
+        if let Some(sequence) = inner.pending.get_mut(&oid) {
+            sequence.next = next;
+        }
+        if let Some(current) = current {
+            inner.given.insert((session, oid), current);
+        }
+    }
+
+    /// Applies new options. Reserved values are discarded unless they still fit.
+    pub fn alter(&self, oid: u32, sequence: &Sequence) {
+        let mut inner = self.lock();
+        let fits = |range: &SequenceRange| {
+            let last = range.first + range.increment * (range.count as i64 - 1);
+            range.increment == sequence.increment
+                && [range.first, last].iter().all(|end| (sequence.min..=sequence.max).contains(end))
+        };
+        inner.ranges.retain(|of, range| *of != oid || fits(range));
+        if let Some(pending) = inner.pending.get_mut(&oid) {
+            *pending = Sequence {
+                next: pending.next.filter(|next| (sequence.min..=sequence.max).contains(next)),
+                ..sequence.clone()
+            };
+        }
+    }
+
+    pub fn end_session(&self, session: i32) {
+        let mut inner = self.lock();
+        if inner.last.remove(&session).is_some() {
+            inner.given.retain(|(of, _), _| *of != session);
+        }
+    }
+
+    /// Adds a sequence that the catalog does not know yet.
+    pub fn begin_pending(&self, oid: u32, sequence: Sequence) {
+        self.lock().pending.insert(oid, sequence);
+    }
+
+    /// Removes a sequence at the end of its transaction. Its final state is returned for the catalog.
+    pub fn end_pending(&self, oid: u32) -> Option<Sequence> {
+        let mut inner = self.lock();
+        inner.ranges.remove(&oid);
+        inner.pending.remove(&oid)
+    }
+
+    pub fn is_pending(&self, oid: u32) -> bool {
+        self.lock().pending.contains_key(&oid)
+    }
+
+    fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
+        match self.propose(Command::AdvanceSequence { oid, count })? {
+            Reply::Sequence(range) => Ok(range),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no values")),
+        }
+    }
+
+    /// Proposes a command and blocks until the catalog answers, since expressions are evaluated synchronously.
+    pub fn propose(&self, command: Command) -> Result<Reply, SqlError> {
+        let Some((cluster, runtime)) = self.catalog.clone() else {
+            return Err(SqlError::new(INTERNAL_ERROR, "there is no catalog to ask for values"));
+        };
+        let (sender, receiver) = mpsc::channel();
+        runtime.spawn(async move {
+            // Fails if the caller was cancelled, when nobody needs the reply.
+            let _ = sender.send(cluster.meta.propose(command, Instant::now() + META_TIMEOUT).await);
+        });
+        let wait = || receiver.recv();
+        let runs_tasks = Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
+        let answer = if runs_tasks { tokio::task::block_in_place(wait) } else { wait() };
+        let gone = |_| SqlError::from(Refusal::Unavailable("the node is stopping".to_owned()));
+        Ok(answer.map_err(gone)??.0)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Inner {
+    /// Takes up to `count` reserved values. `None` if more must be reserved first.
+    fn take(&mut self, oid: u32, count: u64) -> Option<Result<SequenceRange, SqlError>> {
+        if let Some(pending) = self.pending.get_mut(&oid) {
+            let end =
+                || SqlError::new(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, "nextval: reached the last value of the sequence");
+            return Some(pending.take(count).ok_or_else(end));
+        }
+        let range = self.ranges.get_mut(&oid)?;
+        let taken = SequenceRange { count: count.min(range.count), ..*range };
+        range.first = range.first.wrapping_add(range.increment.wrapping_mul(taken.count as i64));
+        range.count -= taken.count;
+        if range.count == 0 {
+            self.ranges.remove(&oid);
+        }
+        Some(Ok(taken))
+    }
+}

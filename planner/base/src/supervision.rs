@@ -1,0 +1,253 @@
+//! Keeps a statement within its time and memory while it is parsed and planned.
+//!
+//! Planning never awaits, so it passes checkpoints instead. A checkpoint reserves what the thread has allocated since
+//! planning began, and looks for a cancel and the timeout. It leaves the planning by unwinding, since parser and
+//! planner try alternatives after an error, and many of their walks cannot fail.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datafusion::common::runtime::JoinSetTracer;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use futures::future::BoxFuture;
+use meridian_fragment::{Account, Endable, charged, inherit_account, thread_bytes};
+use meridian_proto::sqlstate::{OUT_OF_MEMORY, QUERY_CANCELED};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio_util::sync::CancellationToken;
+
+use crate::error::SqlError;
+
+/// Memory that planning takes without a reservation, so that ordinary statements are planned beside a full pool.
+const UNRESERVED_BYTES: usize = 8 << 20;
+/// Time between two checks. Checkpoints in between only read the clock.
+const CHECK_PERIOD: Duration = Duration::from_millis(2);
+/// Time after which planning leaves the other tasks of its thread to another thread.
+const TURN: Duration = Duration::from_millis(50);
+
+thread_local! {
+    static STRETCH: RefCell<Option<Stretch>> = const { RefCell::new(None) };
+}
+
+/// The supervision of a running statement. The node may end the statement while this exists.
+pub struct Supervision {
+    limits: Arc<Limits>,
+    endable: Endable,
+}
+
+/// What a statement's planning must stay within.
+pub struct Limits {
+    pub cancel: CancellationToken,
+    pub deadline: Option<Instant>,
+    pub pool: Arc<dyn MemoryPool>,
+}
+
+/// The work of a statement between two awaits, which stays on one thread.
+struct Stretch {
+    limits: Arc<Limits>,
+    is_interruptible: bool,
+    /// `None` before the first checkpoint.
+    planning: Option<Progress>,
+}
+
+struct Progress {
+    /// The thread's bytes at the first checkpoint.
+    start_bytes: isize,
+    next_check: Instant,
+    turn_end: Instant,
+    memory: Option<MemoryReservation>,
+}
+
+/// The payload with which a checkpoint unwinds.
+struct Interruption(SqlError);
+
+impl Supervision {
+    pub fn begin(cancel: CancellationToken, timeout: Option<Duration>, pool: Arc<dyn MemoryPool>) -> Self {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let limits = Arc::new(Limits { cancel: cancel.clone(), deadline, pool });
+        Self { limits, endable: Endable::new(move || cancel.cancel()) }
+    }
+
+    pub fn run<F: Future>(&self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| self.stretch(|| work.as_mut().poll(context)))
+    }
+
+    /// Parses a text. The reservation counts its trees, if they are large.
+    pub fn parse<T>(
+        &self,
+        parse: impl FnOnce() -> Result<T, SqlError>,
+    ) -> Result<(T, Option<MemoryReservation>), SqlError> {
+        self.stretch(|| {
+            let start_bytes = thread_bytes();
+            let trees = parse()?;
+            let mut memory = STRETCH.with_borrow_mut(|stretch| stretch.as_mut()?.planning.as_mut()?.memory.take());
+            self.limits.reserve(&mut memory, bytes_since(start_bytes))?;
+            Ok((trees, memory))
+        })
+    }
+
+    /// The statement's error, if the node has ended it for lack of memory.
+    pub fn failure(&self) -> Option<SqlError> {
+        let hint = "Send it again later, or ask for less at a time, or give the node more memory.";
+        self.endable.was_ended().then(|| SqlError::new(OUT_OF_MEMORY, Endable::REASON).with_hint(hint))
+    }
+
+    fn stretch<T>(&self, work: impl FnOnce() -> T) -> T {
+        charged(Some(self.endable.account()), || self.limits.stretch(work))
+    }
+}
+
+impl Limits {
+    /// Awaits the code that a plan calls. That code may run on any of the statement's threads.
+    pub fn run<F: Future>(self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+        let limits = Arc::new(self);
+        poll_fn(move |context| limits.stretch(|| work.as_mut().poll(context)))
+    }
+
+    fn stretch<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+        let inner = Stretch { limits: Arc::clone(self), is_interruptible: false, planning: None };
+        let _outer = Outer { stretch: STRETCH.replace(Some(inner)), start_bytes: thread_bytes() };
+        work()
+    }
+
+    fn reserve(&self, memory: &mut Option<MemoryReservation>, bytes: usize) -> Result<(), SqlError> {
+        let bytes = bytes.saturating_sub(UNRESERVED_BYTES);
+        if bytes == 0 {
+            *memory = None;
+            return Ok(());
+        }
+        let memory = memory.get_or_insert_with(|| MemoryConsumer::new("planning").register(&self.pool));
+        memory.try_resize(bytes).map_err(|_| {
+            SqlError::new(OUT_OF_MEMORY, "out of memory")
+                .with_detail(format!("The statement's syntax tree and plan need more than {} MiB.", bytes >> 20))
+                .with_hint("Send shorter statements, load rows with COPY, or raise \"sql.memory\".")
+        })
+    }
+}
+
+/// The stretch around a nested one. Dropping this resumes it.
+struct Outer {
+    stretch: Option<Stretch>,
+    start_bytes: isize,
+}
+
+impl Drop for Outer {
+    fn drop(&mut self) {
+        // Nested code hands rows to other threads, so its allocations say nothing about the outer planning.
+        if let Some(progress) = self.stretch.as_mut().and_then(|stretch| stretch.planning.as_mut()) {
+            progress.start_bytes = progress.start_bytes.wrapping_add(thread_bytes().wrapping_sub(self.start_bytes));
+        }
+        let inner = STRETCH.replace(self.stretch.take());
+        if inner.is_some_and(|inner| inner.planning.is_some())
+            && let Some(account) = Account::current()
+        {
+            account.set_planning_bytes(0);
+        }
+    }
+}
+
+/// Runs a step of parsing or planning, which a [`checkpoint`] may end with an error. The step must change no state
+/// that outlives it.
+pub fn interruptible<T>(step: impl FnOnce() -> Result<T, SqlError>) -> Result<T, SqlError> {
+    if set_interruptible(true) != Some(false) {
+        return step();
+    }
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        checkpoint();
+        step().inspect(|_| checkpoint())
+    }));
+    set_interruptible(false);
+    result.unwrap_or_else(|payload| match payload.downcast::<Interruption>() {
+        Ok(interruption) => Err(interruption.0),
+        Err(panic) => resume_unwind(panic),
+    })
+}
+
+/// Runs a step that nothing interrupts, for a caller that takes any error for an answer.
+pub fn uninterrupted<T>(step: impl FnOnce() -> T) -> T {
+    let _outer = Outer { stretch: STRETCH.take(), start_bytes: thread_bytes() };
+    step()
+}
+
+/// Ends the outermost [`interruptible`] step if the statement must stop. Does nothing outside of such a step.
+pub fn checkpoint() {
+    checkpoint_before(0);
+}
+
+/// A [`checkpoint`] that also requires room for `bytes` more.
+pub fn checkpoint_before(bytes: usize) {
+    let checked = STRETCH.with_borrow_mut(|stretch| match stretch {
+        Some(stretch) if stretch.is_interruptible => stretch.check(bytes),
+        _ => Ok(()),
+    });
+    if let Err(error) = checked {
+        resume_unwind(Box::new(Interruption(error)));
+    }
+}
+
+impl Stretch {
+    fn check(&mut self, more_bytes: usize) -> Result<(), SqlError> {
+        let now = Instant::now();
+        let progress = self.planning.get_or_insert_with(|| Progress {
+            start_bytes: thread_bytes(),
+            next_check: now + CHECK_PERIOD,
+            turn_end: now + TURN,
+            memory: None,
+        });
+        if now < progress.next_check && more_bytes < UNRESERVED_BYTES {
+            return Ok(());
+        }
+        if now >= progress.turn_end {
+            leave_tasks_to_others();
+            progress.turn_end = now + TURN;
+        }
+        if self.limits.deadline.is_some_and(|deadline| now >= deadline) {
+            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to statement timeout"));
+        }
+        if self.limits.cancel.is_cancelled() {
+            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to user request"));
+        }
+        let bytes = bytes_since(progress.start_bytes);
+        self.limits.reserve(&mut progress.memory, bytes.saturating_add(more_bytes))?;
+        Account::current().inspect(|account| account.set_planning_bytes(bytes));
+        progress.next_check = now + CHECK_PERIOD;
+        Ok(())
+    }
+}
+
+/// Returns the former value; `None` outside of a statement.
+fn set_interruptible(value: bool) -> Option<bool> {
+    STRETCH.with_borrow_mut(|stretch| Some(std::mem::replace(&mut stretch.as_mut()?.is_interruptible, value)))
+}
+
+fn bytes_since(start_bytes: isize) -> usize {
+    usize::try_from(thread_bytes().wrapping_sub(start_bytes)).unwrap_or(0)
+}
+
+/// Lets another thread take over this one's tasks and sockets. Heartbeats and the cancel request would wait otherwise.
+fn leave_tasks_to_others() {
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        // Tokio takes the tasks back unless the other thread has begun with them.
+        tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(1)));
+    }
+}
+
+/// Charges the tasks that DataFusion's operators spawn to their statement.
+pub struct InheritedAccounts;
+
+type Spawned = Box<dyn Any + Send>;
+
+impl JoinSetTracer for InheritedAccounts {
+    fn trace_future(&self, task: BoxFuture<'static, Spawned>) -> BoxFuture<'static, Spawned> {
+        Box::pin(inherit_account(task))
+    }
+
+    fn trace_block(&self, task: Box<dyn FnOnce() -> Spawned + Send>) -> Box<dyn FnOnce() -> Spawned + Send> {
+        let account = Account::current();
+        Box::new(move || charged(account.as_ref(), task))
+    }
+}

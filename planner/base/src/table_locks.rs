@@ -1,0 +1,313 @@
+//! Locks on whole tables, over all access nodes (R32).
+//!
+//! A weak lock, such as every writer's, is an entry in the memory of its session's node. A strong lock also stands in
+//! its transaction's workspace, where all nodes see it. Requests queue by catalog version. A weak one waits for the
+//! strong ones in its node's view. A strong one asks each node, once that node knows it, for earlier weak ones.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_client::cluster::{CatalogView, LockWait};
+use meridian_proto::catalog::{Node, NodeState};
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
+use meridian_proto::table_lock::{LockMode, TableLock};
+use meridian_proto::{CatalogVersion, Refusal, TableId, TransactionId, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::error::SqlError;
+use crate::peers::{CALL_TIMEOUT, CONNECTION_BITS, Peers, access_nodes, pid_bits};
+use crate::waits::is_deadlocked;
+
+/// Wait between searches for a deadlock, as PostgreSQL's `deadlock_timeout`.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bounds of the growing pause after which a request looks again. A new catalog version ends the pause.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+static NUMBERS: AtomicU64 = AtomicU64::new(0);
+
+/// The requests of this node's sessions.
+pub struct TableLocks {
+    peers: Peers,
+    sessions: Mutex<HashMap<i32, Requests>>,
+    unlisted_count: AtomicU32,
+}
+
+#[derive(Default)]
+struct Requests {
+    by_table: HashMap<TableId, Vec<Entry>>,
+    /// The session's transaction on the data nodes.
+    writes: Option<TransactionId>,
+}
+
+struct Entry {
+    lock: TableLock,
+    asked_us: i64,
+    /// Sessions that the request waits for; `None` once it is granted.
+    blockers: Option<Vec<i32>>,
+}
+
+/// How a wait has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    Granted,
+    /// Granted, although an access node could not be asked. Its writers must be fenced (R17).
+    Unconfirmed,
+    /// Refused, since the request does not wait.
+    Busy,
+}
+
+/// A weak request. Dropping this withdraws the request unless it was granted.
+struct Entered<'a>(&'a TableLocks, TableLock);
+
+/// A number above those of all earlier requests, and below those of all later ones.
+pub fn next_number() -> u64 {
+    NUMBERS.fetch_add(1, Ordering::Relaxed)
+}
+
+impl TableLocks {
+    pub fn new(peers: Peers) -> Self {
+        Self { peers, sessions: Mutex::default(), unlisted_count: AtomicU32::new(0) }
+    }
+
+    /// A process number for a session without a client, such as a job's. No client has a negative one.
+    pub fn unlisted_pid(&self) -> i32 {
+        let number = self.unlisted_count.fetch_add(1, Ordering::Relaxed) % (1 << CONNECTION_BITS);
+        !((pid_bits(self.peers.node) << CONNECTION_BITS) | number).cast_signed()
+    }
+
+    pub fn holds(&self, pid: i32, table: TableId, mode: LockMode) -> bool {
+        let sessions = self.sessions();
+        sessions.get(&pid).is_some_and(|own| own.granted(table).any(|held| held.mode.covers(mode)))
+    }
+
+    /// Takes a weak lock. This sends no message unless a strong lock is in the way.
+    pub async fn take(&self, pid: i32, table: TableId, mode: LockMode, wait: LockWait) -> Result<Turn, SqlError> {
+        let entered = Entered(self, self.enter(pid, table, mode));
+        self.wait(&[entered.1], wait).await
+    }
+
+    /// Waits as a writer for the strong locks on a table up to `place`, and takes nothing.
+    pub async fn wait_behind(
+        &self,
+        pid: i32,
+        table: TableId,
+        place: CatalogVersion,
+        wait: LockWait,
+    ) -> Result<(), SqlError> {
+        let entered = Entered(self, TableLock { place, ..self.enter(pid, table, LockMode::RowExclusive) });
+        self.wait(&[entered.1], wait).await?;
+        self.release(pid, |lock, _| lock.number == entered.1.number);
+        Ok(())
+    }
+
+    /// Adds a request that is not granted yet.
+    pub fn enter(&self, pid: i32, table: TableId, mode: LockMode) -> TableLock {
+        let asked_us = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64);
+        let mut sessions = self.sessions();
+        // The view is read under the mutex: a request that a listing has missed knows the lock that asked for it.
+        let place = self.peers.cluster.catalog.current().version();
+        let lock = TableLock { table, mode, pid, number: next_number(), place };
+        let entry = Entry { lock, asked_us, blockers: Some(Vec::new()) };
+        sessions.entry(pid).or_default().by_table.entry(table).or_default().push(entry);
+        lock
+    }
+
+    /// Waits until entered requests of one session and mode can all be granted. Strong ones must be in the catalog.
+    ///
+    /// # Errors
+    /// 55P03 and 40P01 as in PostgreSQL.
+    pub async fn wait(&self, locks: &[TableLock], wait: LockWait) -> Result<Turn, SqlError> {
+        let (catalog, started) = (&self.peers.cluster.catalog, Instant::now());
+        let (mut pause, mut search_at, mut is_suspected) = (PAUSE_MIN, started + DEADLOCK_TIMEOUT, false);
+        loop {
+            let view = catalog.current();
+            let turn = Box::pin(self.attempt(&view, locks)).await?;
+            match wait {
+                _ if turn != Turn::Busy => return Ok(turn),
+                LockWait::No => return Ok(turn),
+                LockWait::AtMost(most) if started.elapsed() >= most => {
+                    return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+                }
+                _ => {}
+            }
+            if Instant::now() >= search_at {
+                let was_suspected = is_suspected;
+                is_suspected = Box::pin(is_deadlocked(&self.peers, locks[0].pid)).await;
+                // A listed wait may have ended a pause ago, so a ring counts only when it is found twice.
+                if was_suspected && is_suspected {
+                    return Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected"));
+                }
+                search_at = Instant::now() + if is_suspected { 2 * PAUSE_MAX } else { DEADLOCK_TIMEOUT };
+            }
+            let _ = catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn attempt(&self, view: &CatalogView, locks: &[TableLock]) -> Result<Turn, Refusal> {
+        let Some(first) = locks.first() else { return Ok(Turn::Granted) };
+        let strong = || view.workspaces().flat_map(|workspace| &workspace.locks);
+        if first.mode.is_strong() && !strong().any(|listed| listed == first) {
+            return Err(Refusal::Aborted("its access node was taken for dead".to_owned()));
+        }
+        let (mut blockers, mut turn) = (self.blockers(locks, strong()), Turn::Granted);
+        if blockers.is_empty() && first.mode.conflicts(LockMode::RowExclusive) {
+            let (nodes, tables) = (access_nodes(view), locks.iter().map(|lock| lock.table).collect::<Vec<_>>());
+            let answers = join_all(nodes.iter().map(|node| self.weak_locks_on(node, &tables, first))).await;
+            blockers = self.blockers(locks, answers.iter().flatten().flatten());
+            turn = if answers.contains(&None) { Turn::Unconfirmed } else { turn };
+        }
+        let mut sessions = self.sessions();
+        let own = sessions.entry(first.pid).or_default();
+        for lock in locks {
+            let entries = own.by_table.get_mut(&lock.table).into_iter().flatten();
+            for entry in entries.filter(|entry| entry.lock.number == lock.number) {
+                entry.lock = *lock;
+                entry.blockers = (!blockers.is_empty()).then(|| blockers.iter().copied().collect());
+            }
+        }
+        Ok(if blockers.is_empty() { turn } else { Turn::Busy })
+    }
+
+    /// The sessions whose requests among `others` stand before one of `locks`.
+    fn blockers<'a>(&self, locks: &[TableLock], others: impl Iterator<Item = &'a TableLock>) -> BTreeSet<i32> {
+        let mut others = others.peekable();
+        if others.peek().is_none() {
+            return BTreeSet::new();
+        }
+        let wanted: HashMap<TableId, &TableLock> = locks.iter().map(|lock| (lock.table, lock)).collect();
+        let sessions = self.sessions();
+        let is_blocking = |other: &&TableLock| {
+            wanted.get(&other.table).is_some_and(|lock| {
+                let held = sessions.get(&lock.pid).into_iter().flat_map(|own| own.granted(lock.table));
+                stands_before(other, lock, held)
+            })
+        };
+        others.filter(is_blocking).map(|other| other.pid).collect()
+    }
+
+    /// The weak requests of other sessions on a node that knows `asker`; `None` if the node does not tell.
+    async fn weak_locks_on(&self, node: &Node, tables: &[TableId], asker: &TableLock) -> Option<Vec<TableLock>> {
+        let tables = tables.iter().map(|table| table.0).collect();
+        let request = wire::ListTableLocksRequest { catalog_version: asker.place.0, tables };
+        let listed = match node.state {
+            _ if node.id == self.peers.node => self.list(&request).await,
+            NodeState::Dead => return None,
+            NodeState::Live | NodeState::Draining => self.peers.table_locks(node, request).await,
+        };
+        let listed = listed.inspect_err(|error| debug!(%error, "the writers of a node are not known")).ok()?;
+        let locks = listed.into_iter().filter_map(|listed| TableLock::try_from(listed.lock?).ok());
+        Some(locks.filter(|lock| !lock.mode.is_strong() && lock.pid != asker.pid).collect())
+    }
+
+    /// The requests on this node, once it knows the catalog version of the question.
+    pub async fn list(&self, request: &wire::ListTableLocksRequest) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+        let version = CatalogVersion(request.catalog_version);
+        self.peers.cluster.catalog.wait_for(version, Instant::now() + CALL_TIMEOUT).await?;
+        let (tables, mut listed) = (request.tables.iter().collect::<BTreeSet<_>>(), Vec::new());
+        for own in self.sessions().values() {
+            let asked = own.by_table.iter().filter(|(table, _)| tables.is_empty() || tables.contains(&table.0));
+            listed.extend(asked.flat_map(|(_, entries)| entries).map(|entry| wire::ListedTableLock {
+                lock: Some(entry.lock.into()),
+                is_granted: entry.blockers.is_none(),
+                asked_us: entry.asked_us,
+                blockers: entry.blockers.clone().unwrap_or_default(),
+                producer: own.writes.map_or(0, |id| id.producer.0),
+                sequence: own.writes.map_or(0, |id| id.sequence.0),
+            }));
+        }
+        Ok(listed)
+    }
+
+    /// Notes the session's transaction on the data nodes, so that the search for deadlocks can follow its waits.
+    pub fn note_writes(&self, pid: i32, writes: TransactionId) {
+        self.sessions().entry(pid).or_default().writes = Some(writes);
+    }
+
+    /// The numbers of a session's strong requests that are chosen. `is_chosen` is told whether a request is granted.
+    pub fn strong_numbers(&self, pid: i32, is_chosen: impl Fn(&TableLock, bool) -> bool) -> Vec<u64> {
+        let sessions = self.sessions();
+        let entries = sessions.get(&pid).into_iter().flat_map(|own| own.by_table.values().flatten());
+        let chosen = entries.filter(|of| of.lock.mode.is_strong() && is_chosen(&of.lock, of.blockers.is_none()));
+        chosen.map(|entry| entry.lock.number).collect()
+    }
+
+    /// Forgets the chosen requests of a session. `is_chosen` is told whether a request is granted.
+    pub fn release(&self, pid: i32, is_chosen: impl Fn(&TableLock, bool) -> bool) {
+        if let Some(own) = self.sessions().get_mut(&pid) {
+            own.by_table.retain(|_, entries| {
+                entries.retain(|entry| !is_chosen(&entry.lock, entry.blockers.is_none()));
+                !entries.is_empty()
+            });
+        }
+    }
+
+    /// Forgets all requests of a session whose transaction has ended.
+    pub fn end(&self, pid: i32) {
+        self.sessions().remove(&pid);
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, HashMap<i32, Requests>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Requests {
+    fn granted(&self, table: TableId) -> impl Iterator<Item = &TableLock> {
+        let entries = self.by_table.get(&table).into_iter().flatten();
+        entries.filter(|entry| entry.blockers.is_none()).map(|entry| &entry.lock)
+    }
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        let Self(locks, lock) = self;
+        if let Some(entries) = locks.sessions().get_mut(&lock.pid).and_then(|own| own.by_table.get_mut(&lock.table)) {
+            entries.retain(|entry| entry.lock.number != lock.number || entry.blockers.is_none());
+        }
+    }
+}
+
+/// Whether `wanted` must wait for `other`. A session passes a request that conflicts with a lock that it has `held`:
+/// that request waits for the session in any case.
+fn stands_before<'a>(other: &TableLock, wanted: &TableLock, mut held: impl Iterator<Item = &'a TableLock>) -> bool {
+    // A weak request whose node knew a version is later than the strong ones of that version.
+    let order = |lock: &TableLock| (lock.place, !lock.mode.is_strong());
+    order(other) < order(wanted)
+        && other.mode.conflicts(wanted.mode)
+        && !held.any(|own| own == other || own.mode.conflicts(other.mode))
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::table_lock::LockMode::{AccessExclusive, RowExclusive, RowShare, Share};
+
+    use super::*;
+
+    fn lock(mode: LockMode, place: u64) -> TableLock {
+        TableLock { table: TableId(1), mode, pid: 1, number: place, place: CatalogVersion(place) }
+    }
+
+    #[test]
+    fn of_two_conflicting_requests_exactly_one_waits() {
+        for place in [4, 5, 6] {
+            let (strong, weak) = (lock(Share, 5), lock(RowExclusive, place));
+            assert_eq!(stands_before(&strong, &weak, [].iter()), place >= 5);
+            assert_eq!(stands_before(&weak, &strong, [].iter()), place < 5);
+        }
+    }
+
+    #[test]
+    fn a_session_passes_only_requests_that_wait_for_it() {
+        let (waiting, wanted) = (lock(Share, 5), lock(AccessExclusive, 6));
+        assert!(!stands_before(&waiting, &wanted, [lock(RowExclusive, 4)].iter()));
+        assert!(stands_before(&waiting, &wanted, [lock(RowShare, 4)].iter()));
+        assert!(stands_before(&waiting, &wanted, [lock(Share, 4)].iter()));
+        assert!(!stands_before(&waiting, &wanted, [waiting].iter()), "its own");
+    }
+}

@@ -1,0 +1,124 @@
+//! What a role may do, by one view of the catalog. Every statement is checked here, before it reads or changes
+//! anything.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::continuous::INTERNAL;
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass, PUBLIC_SCHEMA_OID, Privileges};
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
+
+use crate::actor::{Actor, denied};
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+impl StatementCatalog {
+    /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
+    /// tables.
+    pub fn unchecked(&self) -> Self {
+        Self { actor: Arc::new(Actor::superuser()), ..self.clone() }
+    }
+
+    fn is_own_creation(&self, table: &Table) -> bool {
+        self.overlay.created.contains(&table.id)
+    }
+
+    /// Checks for privileges on a table.
+    pub fn check_table(&self, table: &Table, wanted: Privileges) -> Result<(), SqlError> {
+        if self.actor.is_superuser || self.is_own_creation(table) {
+            return Ok(());
+        }
+        self.check_schema(&table.namespace, Privileges::USAGE)?;
+        let (held, _) = self.actor.privileges(&self.view.access(table.id.0), ObjectClass::Relation);
+        if held.has(wanted) { Ok(()) } else { Err(denied("table", &table.name)) }
+    }
+
+    pub fn check_schema(&self, namespace: &str, wanted: Privileges) -> Result<(), SqlError> {
+        if self.actor.is_superuser || (namespace == INTERNAL && wanted == Privileges::USAGE) {
+            return Ok(());
+        }
+        let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
+        let own = self.overlay.objects.iter().any(is_it) || self.overlay.temporary.as_deref() == Some(namespace);
+        let oid = match namespace {
+            PUBLIC => PUBLIC_SCHEMA_OID,
+            _ => self.view.objects().find(|object| is_it(object)).map_or(0, |schema| schema.oid),
+        };
+        let (held, _) = self.actor.privileges(&self.view.access(oid), ObjectClass::Schema);
+        if own || held.has(wanted) { Ok(()) } else { Err(denied("schema", namespace)) }
+    }
+
+    /// Whether the transaction has created the object. It may also have changed objects of other owners.
+    pub fn is_new_object(&self, oid: u32) -> bool {
+        self.overlay.objects.iter().any(|own| own.oid == oid) && self.view.objects().all(|stored| stored.oid != oid)
+    }
+
+    pub fn check_database(&self, wanted: Privileges) -> Result<(), SqlError> {
+        let (held, _) = self.actor.privileges(&self.view.access(DATABASE_OID), ObjectClass::Database);
+        if held.has(wanted) { Ok(()) } else { Err(denied("database", &self.database)) }
+    }
+
+    /// Checks for ownership of a table, which most changes of its definition need.
+    pub fn check_table_owner(&self, table: &Table) -> Result<(), SqlError> {
+        if self.is_own_creation(table) {
+            return Ok(());
+        }
+        self.check_owner(table.id.0, "table", &table.name)
+    }
+
+    pub fn check_owner(&self, oid: u32, kind: &str, name: &str) -> Result<(), SqlError> {
+        let is_own = self.is_new_object(oid);
+        if is_own || self.actor.owns(&self.view.access(oid)) {
+            return Ok(());
+        }
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be owner of {kind} {name}")))
+    }
+
+    /// Checks for the privilege to read what a query names.
+    pub fn check_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+        if self.actor.is_superuser {
+            return Ok(());
+        }
+        // The password verifiers are in these.
+        if ["pg_authid", "pg_shadow"].contains(&name) && schema.is_none_or(|schema| schema == "pg_catalog") {
+            return Err(denied("table", name));
+        }
+        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        if let Some(found) = self.resolve(&name) {
+            return self.check_table(&found, Privileges::SELECT);
+        }
+        let Some(object) = self.object(&name) else { return Ok(()) };
+        self.check_schema(&object.namespace, Privileges::USAGE)?;
+        let is_own = self.is_new_object(object.oid);
+        let (held, _) = self.actor.privileges(&self.view.access(object.oid), ObjectClass::Relation);
+        if is_own || held.has(Privileges::SELECT) { Ok(()) } else { Err(denied("view", &object.name)) }
+    }
+
+    /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
+    pub(crate) fn check_sequence(&self, object: &Object, wanted: Privileges) -> Result<(), SqlError> {
+        if self.actor.is_superuser || self.is_new_object(object.oid) {
+            return Ok(());
+        }
+        if let ObjectKind::Sequence(sequence) = &object.kind
+            && let Some((table, column)) = sequence.owner
+            && let Some(GeneratedKind::Identity { .. }) = self.view.table(table).and_then(|of| of.generated(column))
+            && self.actor.privileges(&self.view.access(table.0), ObjectClass::Relation).0.has(Privileges::INSERT)
+        {
+            return Ok(());
+        }
+        let (held, _) = self.actor.privileges(&self.view.access(object.oid), ObjectClass::Sequence);
+        if (held.0 & wanted.0) != 0 { Ok(()) } else { Err(denied("sequence", &object.name)) }
+    }
+
+    /// The catalog as the owner of a view sees it: a view reads its tables with its owner's privileges.
+    pub fn of_view(&self, schema: Option<&str>, name: &str) -> Self {
+        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        let owner = self.object(&name).map_or(BOOTSTRAP, |view| self.view.access(view.oid).owner);
+        let role = self.view.roles().find(|role| role.id == owner);
+        let actor = role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role));
+        let is_pending = self.object(&name).is_some_and(|view| self.is_new_object(view.oid));
+        if is_pending { self.clone() } else { Self { actor: Arc::new(actor), ..self.clone() } }
+    }
+}

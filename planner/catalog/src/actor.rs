@@ -1,0 +1,182 @@
+//! The role that a statement runs as, and the privileges that it holds.
+
+use std::collections::BTreeSet;
+
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::RoleId;
+use meridian_proto::role::{
+    Access, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role, WRITE_ALL_DATA,
+};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
+
+/// The role that a statement runs as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Actor {
+    pub role: RoleId,
+    pub name: String,
+    pub is_superuser: bool,
+    pub creates_roles: bool,
+    pub creates_databases: bool,
+    /// The role itself and all groups whose privileges it has.
+    groups: BTreeSet<RoleId>,
+    /// The same with groups whose privileges it only has after SET ROLE.
+    memberships: BTreeSet<RoleId>,
+}
+
+impl Actor {
+    /// For the statements that the server runs by itself, and for those of superusers.
+    pub fn superuser() -> Self {
+        Self::of_role(&CatalogView::default(), &Role::bootstrap())
+    }
+
+    /// `None`: the role was dropped.
+    pub fn find(view: &CatalogView, name: &str) -> Option<Self> {
+        view.role_by_name(name).map(|role| Self::of_role(view, &role))
+    }
+
+    pub fn of_role(view: &CatalogView, role: &Role) -> Self {
+        Self {
+            role: role.id,
+            name: role.name.clone(),
+            is_superuser: role.is_superuser,
+            creates_roles: role.creates_roles,
+            creates_databases: role.creates_databases,
+            groups: groups(view, role.id, true),
+            memberships: groups(view, role.id, false),
+        }
+    }
+
+    /// A role without any privilege, for a session whose role was dropped.
+    pub fn nobody(name: &str) -> Self {
+        let role = Role { name: name.to_owned(), ..Role::default() };
+        Self { groups: BTreeSet::new(), memberships: BTreeSet::new(), ..Self::of_role(&CatalogView::default(), &role) }
+    }
+
+    pub fn is_member(&self, role: RoleId) -> bool {
+        self.is_superuser || self.was_granted(role)
+    }
+
+    /// Whether the role is `role` or in it by grants. Unlike in [`Self::is_member`], being a superuser does not count.
+    pub fn was_granted(&self, role: RoleId) -> bool {
+        self.memberships.contains(&role)
+    }
+
+    /// Whether the role has the privileges of `role` without SET ROLE.
+    pub(crate) fn acts_as(&self, role: RoleId) -> bool {
+        self.is_superuser || self.groups.contains(&role)
+    }
+
+    pub(crate) fn owns(&self, access: &Access) -> bool {
+        self.acts_as(access.owner)
+    }
+
+    /// Privileges on an object, with those that the role may grant.
+    pub fn privileges(&self, access: &Access, class: ObjectClass) -> (Privileges, Privileges) {
+        if self.owns(access) {
+            return (class.all(), class.all());
+        }
+        let own =
+            access.grants.iter().filter(|grant| grant.grantee == EVERYBODY || self.groups.contains(&grant.grantee));
+        let (mut held, grantable) = own.fold((Privileges::NONE, Privileges::NONE), |(held, grantable), grant| {
+            (held.with(grant.privileges), grantable.with(grant.grantable))
+        });
+        let writes = Privileges::INSERT.with(Privileges::UPDATE).with(Privileges::DELETE);
+        for (group, privileges) in [(READ_ALL_DATA, Privileges::SELECT), (WRITE_ALL_DATA, writes)] {
+            if self.groups.contains(&group) {
+                held = held.with(match class {
+                    ObjectClass::Schema => Privileges::USAGE,
+                    ObjectClass::Relation | ObjectClass::Sequence => privileges,
+                    ObjectClass::Database | ObjectClass::Routine => Privileges::NONE,
+                });
+            }
+        }
+        (held, grantable)
+    }
+}
+
+/// The role and its groups. Roles have no circles; the set ends the walk where two ways meet.
+fn groups(view: &CatalogView, role: RoleId, inherited_only: bool) -> BTreeSet<RoleId> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![role]);
+    while let Some(next) = open.pop() {
+        if !found.insert(next) {
+            continue;
+        }
+        let known = view.roles().find(|role| role.id == next);
+        let followed = known.filter(|role| role.inherits || !inherited_only);
+        open.extend(followed.iter().flat_map(|role| &role.member_of).map(|group| group.role));
+    }
+    found
+}
+
+/// The name of a role, as `pg_get_userbyid` tells it.
+pub fn role_name(view: &CatalogView, role: RoleId) -> Option<String> {
+    let predefined = || PREDEFINED.iter().find(|(known, _)| *known == role).map(|(_, name)| (*name).to_owned());
+    view.roles().find(|known| known.id == role).map(|role| role.name.clone()).or_else(predefined)
+}
+
+/// The role of that name, predefined ones included.
+pub fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
+    let predefined = || PREDEFINED.iter().find(|(_, known)| *known == name).map(|(id, _)| *id);
+    let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
+    view.role_by_name(name).map(|role| role.id).or_else(predefined).ok_or_else(missing)
+}
+
+/// The owner and all grants as texts, in PostgreSQL's form of `aclitem`. `None` if nobody has changed them.
+pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
+    let access = view.access(object);
+    // Without a list, pg_dump would take USAGE on `public` for revoked.
+    if *access == Access::initial(object) && object != PUBLIC_SCHEMA_OID {
+        return None;
+    }
+    Some(access_items(view, &access, class))
+}
+
+pub(crate) fn access_items(view: &CatalogView, access: &Access, class: ObjectClass) -> Vec<String> {
+    let name = |role| role_name(view, role).unwrap_or_default();
+    let owner = name(access.owner);
+    let own = format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE));
+    let grants = access
+        .grants
+        .iter()
+        .map(|grant| format!("{}={}/{owner}", name(grant.grantee), grant.privileges.letters(grant.grantable)));
+    std::iter::once(own).chain(grants).collect()
+}
+
+pub(crate) fn denied(what: &str, name: &str) -> SqlError {
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {what} {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::CatalogVersion;
+    use meridian_proto::catalog::{CatalogDelta, CatalogObject};
+    use meridian_proto::role::{Grant, Membership};
+
+    use super::*;
+
+    fn role(id: u32, groups: &[u32], inherits: bool) -> CatalogObject {
+        let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
+        let member_of = groups.iter().map(member).collect();
+        CatalogObject::Role(Role { id: RoleId(id), name: format!("r{id}"), inherits, member_of, ..Role::default() })
+    }
+
+    fn view(changed: Vec<CatalogObject>) -> CatalogView {
+        let delta = CatalogDelta { from: CatalogVersion(0), to: CatalogVersion(1), changed, removed: vec![] };
+        CatalogView::default().apply(&delta).unwrap()
+    }
+
+    #[test]
+    fn privileges_come_from_everybody_groups_and_ownership() {
+        let view = view(vec![role(1, &[2], true), role(2, &[3], true), role(3, &[], true), role(4, &[2], false)]);
+        let grant = |grantee, privileges| Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE };
+        let grants = vec![grant(0, Privileges::SELECT), grant(3, Privileges::INSERT)];
+        let access = Access { object: 20_000, owner: RoleId(2), grants };
+        let held = |name: &str| Actor::find(&view, name).unwrap().privileges(&access, ObjectClass::Relation).0;
+        assert_eq!(held("r1"), ObjectClass::Relation.all(), "a member of the owner");
+        assert_eq!(held("r3"), Privileges::SELECT.with(Privileges::INSERT));
+        assert_eq!(held("r4"), Privileges::SELECT, "a member that does not inherit");
+        assert!(Actor::find(&view, "r4").unwrap().is_member(RoleId(3)));
+        assert_eq!(held("meridian"), ObjectClass::Relation.all());
+    }
+}

@@ -1,0 +1,176 @@
+//! Continuous aggregates as a statement sees them, and the queries for their stored and their computed rows.
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use meridian_hyperfunctions::{BucketGrid, quote_identifier};
+use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::continuous::{Continuous, Progress, TimeSet};
+use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
+use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
+
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+#[derive(Clone, Debug)]
+pub struct Aggregate {
+    pub object: Arc<Object>,
+    /// Text of the defining query.
+    pub query: String,
+    /// The catalog's entry, with the progress that fits the statement's snapshot.
+    pub continuous: Continuous,
+    pub materialization: Arc<Table>,
+    pub source: Arc<Table>,
+}
+
+impl StatementCatalog {
+    /// `None` for another kind of object.
+    pub(crate) fn aggregate_of(&self, object: &Arc<Object>) -> Option<Aggregate> {
+        let ObjectKind::View(View { query, continuous: Some(continuous), .. }) = &object.kind else { return None };
+        Some(Aggregate {
+            object: Arc::clone(object),
+            query: query.clone(),
+            continuous: Continuous { progress: self.progress(object.oid), ..(**continuous).clone() },
+            materialization: self.table(continuous.materialization)?,
+            source: self.table(continuous.source)?,
+        })
+    }
+
+    /// A transaction that keeps its snapshot does not see the rows of later refreshes, so it keeps the watermark too.
+    fn progress(&self, oid: u32) -> Progress {
+        let view = self.overlay.first_view.as_ref().unwrap_or(&self.view);
+        let stored = || Some(&view.objects().find(|object| object.oid == oid)?.continuous()?.progress);
+        self.overlay.refreshed.get(&oid).or_else(stored).cloned().unwrap_or_default()
+    }
+
+    pub fn aggregate(&self, name: &Name) -> Option<Aggregate> {
+        self.aggregate_of(&self.object(name)?)
+    }
+
+    pub fn aggregate_by_oid(&self, oid: u32) -> Option<Aggregate> {
+        self.aggregate_of(self.overlay.objects_of(&self.view).find(|object| object.oid == oid)?)
+    }
+
+    /// The aggregate whose rows a table stores.
+    pub fn aggregate_in(&self, table: TableId) -> Option<Aggregate> {
+        let is_it = |object: &&Arc<Object>| object.continuous().is_some_and(|of| of.materialization == table);
+        self.aggregate_of(self.overlay.objects_of(&self.view).find(is_it)?)
+    }
+
+    /// The table with this name, or the one that stores the aggregate with this name.
+    pub fn storage(&self, name: &Name) -> Option<Arc<Table>> {
+        self.resolve(name).or_else(|| Some(self.aggregate(name)?.materialization))
+    }
+
+    /// The hypertable at the bottom of a stack of aggregates.
+    pub fn raw_table(&self, table: &Arc<Table>) -> Arc<Table> {
+        self.aggregate_in(table.id).map_or_else(|| Arc::clone(table), |aggregate| self.raw_table(&aggregate.source))
+    }
+}
+
+impl Aggregate {
+    pub fn grid(&self) -> Result<BucketGrid, SqlError> {
+        Ok(BucketGrid::try_new(&self.continuous.bucketing, &time_column(&self.materialization)?.sql_type)?)
+    }
+
+    /// The view's options, by which a dump creates the aggregate over its restored table.
+    pub(crate) fn options(&self) -> Vec<String> {
+        vec![
+            "timescaledb.continuous=true".to_owned(),
+            format!("timescaledb.materialized_only={}", !self.continuous.is_real_time),
+            format!("timescaledb.materialization={}", self.materialization.name),
+        ]
+    }
+
+    /// The catalog in which the defining query is planned.
+    pub fn owners_catalog(&self, catalog: &StatementCatalog) -> StatementCatalog {
+        let of_owner = catalog.of_view(Some(&self.object.namespace), &self.object.name);
+        StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner }
+    }
+
+    /// The buckets that each query computes anew.
+    pub fn live_range(&self) -> Option<TimeRange> {
+        let start = self.continuous.progress.watermark;
+        (self.continuous.is_real_time && start != TimeUs::INFINITY).then_some(TimeRange { start, ..TimeRange::ALL })
+    }
+
+    /// The query that reads the view.
+    pub(crate) fn shown_rows(&self, catalog: &StatementCatalog) -> Result<String, SqlError> {
+        let order = parse_query_text(&self.query)?.order_by.as_ref().map(ToString::to_string).unwrap_or_default();
+        let Some(live) = self.live_range() else { return Ok(format!("{} {order}", self.stored_rows(TimeRange::ALL)?)) };
+        let stored = self.stored_rows(TimeRange { end: live.start, ..TimeRange::ALL })?;
+        Ok(format!("{stored} UNION ALL {} {order}", self.computed_rows(live, &self.owners_catalog(catalog))?))
+    }
+
+    pub fn stored_rows(&self, range: TimeRange) -> Result<String, SqlError> {
+        let table = &self.materialization;
+        rows_within(&table.namespace, &table.name, time_column(table)?, &TimeSet::from_iter([range]))
+    }
+
+    /// The defining query over a range of whole buckets.
+    pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<String, SqlError> {
+        let mut query = Arc::unwrap_or_clone(parse_query_text(&self.query)?);
+        query.order_by = None;
+        let is_source = |name: &Name| owners.storage(name).is_some_and(|table| table.id == self.source.id);
+        let source = self.relations()?.into_iter().find(is_source);
+        let source = source
+            .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
+        let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
+        let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
+        map_relations(&query.to_string(), &mut |name| (*name == source).then(|| format!("({rows})")))
+    }
+
+    /// The source and the plain tables that are joined with it.
+    pub fn relations(&self) -> Result<Vec<Name>, SqlError> {
+        let mut names = Vec::new();
+        map_relations(&self.query, &mut |name| {
+            names.push(name.clone());
+            None
+        })?;
+        Ok(names)
+    }
+}
+
+pub fn time_column(table: &Table) -> Result<&Column, SqlError> {
+    let column = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
+    column.ok_or_else(|| SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name)))
+}
+
+/// The outer bounds of the times are conditions of their own, by which chunks are pruned.
+fn rows_within(namespace: &str, name: &str, time: &Column, times: &TimeSet) -> Result<String, SqlError> {
+    let mut text = format!("SELECT * FROM {}.{}", quote_identifier(namespace), quote_identifier(name));
+    let ranges: Vec<TimeRange> = times.ranges().collect();
+    let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(text + " WHERE false") };
+    let condition = |operator: &str, bound: TimeUs| {
+        time_literal(bound, &time.sql_type).map(|bound| format!("{} {operator} {bound}", quote_identifier(&time.name)))
+    };
+    text += " WHERE true";
+    for (operator, bound) in [(">=", first.start), ("<", last.end)].into_iter().filter(|(_, at)| at.is_finite()) {
+        text += &format!(" AND {}", condition(operator, bound)?);
+    }
+    for pair in ranges.windows(2) {
+        text += &format!(" AND ({} OR {})", condition("<", pair[0].end)?, condition(">=", pair[1].start)?);
+    }
+    Ok(text)
+}
+
+fn time_literal(time: TimeUs, sql_type: &SqlType) -> Result<String, SqlError> {
+    if sql_type.arrow().is_integer() {
+        return Ok(time.to_string());
+    }
+    literal(&ScalarValue::TimestampMicrosecond(Some(time.0), None).cast_to(&sql_type.arrow())?)
+}
+
+/// A constant in SQL that means the same in every session.
+pub fn literal(value: &ScalarValue) -> Result<String, SqlError> {
+    let sql_type = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
+    let text = to_text(&sql_type, &value.to_array()?, 0, &Format::default());
+    let text = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
+    Ok(format!("{text}::{sql_type}"))
+}

@@ -1,0 +1,19 @@
+//! What a statement can name: tables, views, routines, PostgreSQL's `system` catalogs, and the functions and views of
+//! `timescale`. All hang on one `statement_catalog`, which `providers` hands to the planning of a query. This crate
+//! knows no session.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod origins;
+pub mod actor;
+pub mod statement_catalog;
+mod access;
+pub mod new_objects;
+pub mod continuous;
+mod virtual_table;
+pub mod routines;
+pub mod relation;
+pub mod timescale;
+mod sequence_functions;
+pub mod system;
+mod providers;

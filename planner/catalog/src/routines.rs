@@ -1,0 +1,8 @@
+//! Users' functions, procedures and triggers in a statement's catalog, and their calls in plans. Sessions run them.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod datum;
+pub mod callee;
+pub mod lookup;
+pub mod function;

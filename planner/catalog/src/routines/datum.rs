@@ -1,0 +1,173 @@
+//! Values of variables and arguments, with their types.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray, new_null_array};
+use arrow::compute::cast;
+use arrow::datatypes::{Field, Int32Type};
+use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::record_field;
+use meridian_planner_logical::types::enums::Enums;
+use meridian_planner_syntax::routines::{literal, qualified};
+use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Type {
+    pub sql: SqlType,
+    /// Name of a type whose values are held as texts: an enum, `oid`, `regclass` and the like.
+    pub name: Option<Arc<str>>,
+}
+
+/// Names and types of the fields of a record.
+pub type Fields = Arc<[(String, Type)]>;
+
+/// Values of one type. A variable has exactly one.
+#[derive(Clone, Debug)]
+pub struct Datum {
+    pub values: ArrayRef,
+    pub of: Type,
+}
+
+impl From<SqlType> for Type {
+    fn from(sql: SqlType) -> Self {
+        Self { sql, name: None }
+    }
+}
+
+impl Type {
+    pub fn named(name: &str) -> Self {
+        Self { sql: SqlType::Text, name: Some(name.into()) }
+    }
+
+    pub fn of_field(field: &Field, enums: &Enums) -> Result<Self, SqlError> {
+        if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
+            return Ok(Self::named(of.name()));
+        }
+        if let Some(of) = Modifier::of_field(field).and_then(Modifier::enum_oid).and_then(|oid| enums.by_oid(oid)) {
+            return Ok(Self::named(&qualified(&of.namespace, &of.name)));
+        }
+        let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
+        SqlType::of_field(field).map(Self::from).ok_or_else(unknown)
+    }
+
+    pub fn shown(&self) -> String {
+        self.name.as_deref().map_or_else(|| self.sql.to_string(), str::to_owned)
+    }
+
+    pub(crate) fn is_text(&self) -> bool {
+        matches!(self.sql, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
+    }
+
+    /// The type's family and its rank there. A value is cast implicitly to the higher ranks of its family.
+    pub fn rank(&self) -> Option<(&'static str, u32)> {
+        Some(match self.sql {
+            SqlType::Int2 => ("number", 0),
+            SqlType::Int4 => ("number", 1),
+            SqlType::Int8 => ("number", 2),
+            SqlType::Numeric(_) => ("number", 3),
+            SqlType::Float4 => ("number", 4),
+            SqlType::Float8 => ("number", 5),
+            SqlType::Date => ("time", 0),
+            SqlType::Timestamp => ("time", 1),
+            SqlType::Timestamptz => ("time", 2),
+            _ => return None,
+        })
+    }
+}
+
+impl Datum {
+    /// Brings values into the Arrow type that columns of their SQL type have.
+    pub fn new(values: &ArrayRef, of: Type) -> Result<Self, SqlError> {
+        let wanted = of.sql.arrow();
+        Ok(Self { values: if *values.data_type() == wanted { Arc::clone(values) } else { cast(values, &wanted)? }, of })
+    }
+
+    pub fn null(of: &Type) -> Self {
+        Self { values: new_null_array(&of.sql.arrow(), 1), of: of.clone() }
+    }
+
+    pub fn text(text: Option<&str>) -> Self {
+        Self { values: Arc::new(StringArray::from(vec![text])), of: SqlType::Text.into() }
+    }
+
+    pub fn integer(number: i32) -> Self {
+        Self { values: Arc::new(Int32Array::from(vec![number])), of: SqlType::Int4.into() }
+    }
+
+    pub fn flag(flag: bool) -> Self {
+        Self { values: Arc::new(BooleanArray::from(vec![flag])), of: SqlType::Bool.into() }
+    }
+
+    pub fn row(&self, row: usize) -> Self {
+        Self { values: self.values.slice(row, 1), of: self.of.clone() }
+    }
+
+    pub fn is_null(&self) -> bool {
+        self.values.is_null(0)
+    }
+
+    pub fn is_true(&self) -> bool {
+        !self.is_null() && self.values.as_boolean_opt().is_some_and(|flags| flags.value(0))
+    }
+
+    pub fn as_integer(&self) -> Option<i32> {
+        self.values.as_primitive_opt::<Int32Type>()?.iter().next()?
+    }
+
+    pub fn shown(&self, format: &Format) -> Option<String> {
+        to_text(&self.of.sql, &self.values, 0, format)
+    }
+
+    /// The elements of an array; `None` for other types.
+    pub fn elements(&self) -> Option<Self> {
+        let SqlType::Array(element) = &self.of.sql else { return None };
+        let values = self.values.as_list_opt::<i32>()?.value(0);
+        Some(Self {
+            values: if self.is_null() { values.slice(0, 0) } else { values },
+            of: SqlType::clone(element).into(),
+        })
+    }
+
+    /// SQL for the value, which means the same under all settings.
+    pub fn literal(&self) -> String {
+        let value = match (self.shown(&Format::default()), &self.of.sql) {
+            (None, _) => "NULL".to_owned(),
+            (Some(_), SqlType::Bool) => return self.is_true().to_string(),
+            (Some(digits), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) if !digits.starts_with('-') => digits,
+            // Some rewrites print a tree and parse it again. Such quotes survive that only in an escape string.
+            (Some(text), _) if text.contains("''") || text.contains("\\'") => {
+                format!("E{}", literal(&text.replace('\\', "\\\\")))
+            }
+            (Some(text), _) => literal(&text),
+        };
+        format!("{value}::{}", self.of.shown())
+    }
+}
+
+/// A record in PostgreSQL's text form.
+pub fn record_text(fields: &[Datum], format: &Format) -> String {
+    let shown = |field: &Datum| field.shown(format).map(|text| record_field(&text)).unwrap_or_default();
+    format!("({})", fields.iter().map(shown).collect::<Vec<_>>().join(","))
+}
+
+/// The fields of a [`record_text`], as texts.
+pub fn record_fields(text: &str) -> Option<Vec<Datum>> {
+    let mut letters = text.strip_prefix('(')?.strip_suffix(')')?.chars().peekable();
+    let (mut fields, mut field, mut is_quoted) = (Vec::new(), None::<String>, false);
+    while let Some(letter) = letters.next() {
+        match letter {
+            ',' if !is_quoted => fields.push(Datum::text(field.take().as_deref())),
+            '\\' => field.get_or_insert_default().push(letters.next()?),
+            '"' if !(is_quoted && letters.next_if_eq(&'"').is_some()) => {
+                field.get_or_insert_default();
+                is_quoted = !is_quoted;
+            }
+            _ => field.get_or_insert_default().push(letter),
+        }
+    }
+    fields.push(Datum::text(field.as_deref()));
+    Some(fields)
+}

@@ -1,0 +1,282 @@
+//! Finds routines, triggers and the types of declarations in a statement's catalog.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::unknown_type;
+use meridian_planner_logical::plan::Relations;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::calls::CallName;
+use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::routines::routine::{Routine, RoutineName};
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::types::sql_type;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{Object, ObjectKind, Trigger};
+use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
+use meridian_proto::{SqlType, TableId};
+
+use super::callee::{Callee, Candidate, Declared, no_routine};
+use super::datum::{Fields, Type};
+use crate::actor::{Actor, denied};
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+pub(crate) const DISTRIBUTED_EXEC: &str = "distributed_exec";
+/// Language of the routines that the gateway implements itself.
+pub const INTERNAL: &str = "internal";
+
+impl StatementCatalog {
+    /// Whether any schema has a routine of this name.
+    pub fn has_routine(&self, name: &str) -> bool {
+        name == DISTRIBUTED_EXEC || self.overlay.objects_of(&self.view).any(|object| is_routine(object, name))
+    }
+
+    /// The routines of a name. One in an earlier schema hides those with the same types.
+    pub fn routines(&self, name: &Name) -> Vec<Arc<Object>> {
+        let mut found: Vec<Arc<Object>> = Vec::new();
+        // As in PostgreSQL, a temporary function must be named with its schema.
+        let is_searched =
+            |namespace: &&str| name.schema.is_some() || self.overlay.temporary.as_deref() != Some(*namespace);
+        for namespace in self.namespaces(name).filter(is_searched) {
+            for object in self.overlay.objects_of(&self.view) {
+                if object.namespace == namespace
+                    && is_routine(object, &name.name)
+                    && found.iter().all(|of| of.name != object.name)
+                {
+                    found.push(Arc::clone(object));
+                }
+            }
+        }
+        found
+    }
+
+    pub fn find_routine(&self, named: &RoutineName) -> Result<Arc<Object>, SqlError> {
+        let (mut found, word, mut shown) =
+            (self.routines(&named.name), named.word(), format!("\"{}\"", named.name.name));
+        if let Some(types) = &named.types {
+            let types = types.iter().map(|name| self.stored_type_name(name)).collect::<Result<Vec<_>, _>>()?;
+            shown = format!("{}({})", quote_identifier(&named.name.name), types.join(","));
+            found.retain(|object| object.name == shown);
+        }
+        match found.as_slice() {
+            [] => Err(SqlError::new(UNDEFINED_FUNCTION, format!("{word} {shown} does not exist"))),
+            [object] if named.is_procedure == Some(!definition_of(object)?.is_procedure) => {
+                Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{} is not a {word}", object.name)))
+            }
+            [object] => Ok(Arc::clone(object)),
+            _ => Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("{word} name {shown} is not unique"))
+                .with_hint("Add the types of its arguments.")),
+        }
+    }
+
+    /// Finds a routine by the text of a `regproc`, which may be an OID.
+    pub(crate) fn routine_of_text(&self, text: &str) -> Result<Arc<Callee>, SqlError> {
+        match text.parse() {
+            Ok(oid) => self.callee_by_oid(oid),
+            Err(_) => self.callee(&*self.find_routine(&RoutineName::parse(text)?)?),
+        }
+    }
+
+    /// The routine that a user's job calls.
+    pub fn job_routine(&self, path: &str) -> Result<Arc<Callee>, SqlError> {
+        let callee = self.routine_of_text(&format!("{path}(integer, jsonb)"))?;
+        self.check_execute(&callee, &self.actor.name).map(|()| callee)
+    }
+
+    pub(crate) fn object_by_oid(&self, oid: u32) -> Option<&Arc<Object>> {
+        self.overlay.objects_of(&self.view).find(|object| object.oid == oid)
+    }
+
+    pub fn callee_by_oid(&self, oid: u32) -> Result<Arc<Callee>, SqlError> {
+        let missing = || SqlError::new(UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist"));
+        self.callee(self.object_by_oid(oid).ok_or_else(missing)?)
+    }
+
+    pub fn callee(&self, object: &Object) -> Result<Arc<Callee>, SqlError> {
+        self.resolve_types(object.oid, definition_of(object)?).map(Arc::new)
+    }
+
+    pub fn resolve_types(&self, oid: u32, routine: Routine) -> Result<Callee, SqlError> {
+        let (mut types, mut outputs) = (Vec::new(), Vec::new());
+        for parameter in &routine.parameters {
+            let Declared::Value(of) = self.declared(&parameter.type_name)? else {
+                let message = format!("parameters of type {} are not supported", parameter.type_name);
+                return Err(SqlError::unsupported(message).with_hint("Pass the fields one by one, or as jsonb."));
+            };
+            if parameter.is_output() {
+                outputs.push((
+                    parameter.name.clone().unwrap_or_else(|| format!("column{}", outputs.len() + 1)),
+                    of.clone(),
+                ));
+            }
+            types.push(of);
+        }
+        let result = match outputs.as_slice() {
+            [] => self.declared(routine.returns.as_deref().unwrap_or("void"))?,
+            [(_, of)] if !routine.is_procedure => Declared::Value(of.clone()),
+            _ => Declared::Row(outputs.into()),
+        };
+        // The catalog learns the owner of a new routine only at the commit.
+        let owner = if self.is_new_object(oid) { self.actor.role } else { self.view.access(oid).owner };
+        Ok(Callee { oid, owner, routine, types, result })
+    }
+
+    /// The functions or procedures that a call may mean; `None` if no routine has the name.
+    pub fn candidates(&self, call: &CallName, is_procedure: bool) -> Result<Option<Vec<Candidate>>, SqlError> {
+        let callees = if call.name.name == DISTRIBUTED_EXEC
+            && call.name.schema.as_deref().is_none_or(|schema| schema == PUBLIC)
+        {
+            vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]
+        } else {
+            self.routines(&call.name).iter().map(|object| self.callee(object)).collect::<Result<_, _>>()?
+        };
+        if callees.is_empty() {
+            return Ok(None);
+        }
+        if call.arguments.windows(2).any(|pair| pair[0].is_some() && pair[1].is_none()) {
+            return Err(SqlError::new(SYNTAX_ERROR, "positional argument cannot follow named argument"));
+        }
+        let fitting = callees.into_iter().filter_map(|callee| Candidate::new(callee, &call.arguments));
+        let (right, wrong): (Vec<_>, Vec<_>) = fitting.partition(|of| of.callee.routine.is_procedure == is_procedure);
+        match wrong.first().map(|of| of.callee.routine.signature()) {
+            _ if !right.is_empty() => Ok(Some(right)),
+            Some(name) if is_procedure => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is not a procedure"))
+                .with_hint("To call a function, use SELECT.")),
+            Some(name) => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is a procedure"))
+                .with_hint("To call a procedure, use CALL.")),
+            None => Err(no_routine(if is_procedure { "procedure" } else { "function" }, call, &[])),
+        }
+    }
+
+    /// Checks that a role may call a routine. Within a view, that is the reader and not the view's owner.
+    pub fn check_execute(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
+        if callee.oid == 0 || self.is_new_object(callee.oid) {
+            return Ok(());
+        }
+        let Routine { name, .. } = &callee.routine;
+        self.check_schema(name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
+        let actor = Actor::find(&self.view, role).unwrap_or_else(|| Actor::nobody(role));
+        let (held, _) = actor.privileges(&self.view.access(callee.oid), ObjectClass::Routine);
+        if held.has(Privileges::EXECUTE) { Ok(()) } else { Err(denied(callee.routine.word(), &name.name)) }
+    }
+
+    pub fn triggers(&self) -> impl Iterator<Item = (&Arc<Object>, &Trigger)> {
+        self.overlay.objects_of(&self.view).filter_map(|object| match &object.kind {
+            ObjectKind::Trigger(trigger) => Some((object, trigger)),
+            _ => None,
+        })
+    }
+
+    pub fn has_triggers(&self, table: TableId) -> bool {
+        self.triggers().any(|(_, trigger)| trigger.table == table)
+    }
+
+    /// The meaning of a type's name, or of `table%ROWTYPE` or `table.column%TYPE`.
+    pub fn declared(&self, text: &str) -> Result<Declared, SqlError> {
+        if let Some((name, kind)) = text.rsplit_once('%').filter(|(_, kind)| !kind.contains('"')) {
+            return self.declared_like(name, kind.trim());
+        }
+        let lower = text.to_lowercase();
+        let sql = match lower.strip_prefix("pg_catalog.").unwrap_or(&lower) {
+            "void" => return Ok(Declared::Void),
+            "trigger" => return Ok(Declared::Trigger),
+            "record" => return Ok(Declared::Record),
+            "name" => SqlType::Text,
+            "json" => SqlType::Jsonb,
+            "name[]" | "regclass[]" => SqlType::Array(Box::new(SqlType::Text)),
+            name @ ("anyelement" | "anyarray" | "anynonarray" | "anyenum" | "anycompatible" | "anycompatiblearray"
+            | "refcursor" | "event_trigger" | "internal" | "cstring") => {
+                return Err(SqlError::unsupported(format!("type {name} is not supported in routines")));
+            }
+            _ => return self.declared_by_name(text),
+        };
+        Ok(Declared::Value(sql.into()))
+    }
+
+    fn declared_by_name(&self, text: &str) -> Result<Declared, SqlError> {
+        let built_in = match parse_expression(&format!("CAST(NULL AS {text})")) {
+            Ok(ast::Expr::Cast { data_type, .. }) => match CatalogType::of_cast(&data_type) {
+                Some(of) => Ok(Type::named(of.name())),
+                None => sql_type(&data_type).map(Type::from),
+            },
+            _ => Err(unknown_type(text)),
+        };
+        built_in.map(Declared::Value).or_else(|error| {
+            let Ok(name) = Name::parse(text) else { return Err(error) };
+            match self.enums().by_name(&name) {
+                Some(of) => Ok(Declared::Value(Type::named(&qualified(&of.namespace, &of.name)))),
+                None => self.fields_of_relation(&name).map(Declared::Row).map_err(|_| error),
+            }
+        })
+    }
+
+    fn declared_like(&self, name: &str, kind: &str) -> Result<Declared, SqlError> {
+        if kind.eq_ignore_ascii_case("rowtype") {
+            return self.fields_of_relation(&Name::parse(name)?).map(Declared::Row);
+        }
+        let invalid = || SqlError::new(SYNTAX_ERROR, format!("invalid type name \"{name}%{kind}\""));
+        let (table, column) =
+            name.rsplit_once('.').filter(|_| kind.eq_ignore_ascii_case("type")).ok_or_else(invalid)?;
+        let (fields, column) = (self.fields_of_relation(&Name::parse(table)?)?, Name::parse(column)?.name);
+        fields.iter().find(|(name, _)| *name == column).map(|(_, of)| Declared::Value(of.clone())).ok_or_else(invalid)
+    }
+
+    /// The name of a parameter's type in the catalog. It has no limits, and does not depend on the search path.
+    pub fn stored_type_name(&self, text: &str) -> Result<String, SqlError> {
+        Ok(match self.declared(text)? {
+            Declared::Value(of) => match of.sql {
+                SqlType::Numeric(_) => "numeric".to_owned(),
+                SqlType::Varchar(_) | SqlType::Char(_) => "character varying".to_owned(),
+                _ => of.shown(),
+            },
+            Declared::Row(_) => {
+                let name = Name::parse(text)?;
+                self.namespace_of(&name).map_or_else(|| text.to_owned(), |namespace| qualified(namespace, &name.name))
+            }
+            Declared::Record => "record".to_owned(),
+            Declared::Void => "void".to_owned(),
+            Declared::Trigger => "trigger".to_owned(),
+        })
+    }
+
+    pub fn fields_of_relation(&self, name: &Name) -> Result<Fields, SqlError> {
+        if let Some(view) = Relations::view(self, name.schema.as_deref(), &name.name)? {
+            return Ok(view.columns.into_iter().zip(view.types.into_iter().map(Type::from)).collect());
+        }
+        let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();
+        let enums = self.enums();
+        schema.fields().iter().map(|field| Ok((field.name().clone(), Type::of_field(field, &enums)?))).collect()
+    }
+
+    pub fn fields_of_table(&self, table: &Table) -> Result<Fields, SqlError> {
+        let (shown, enums) = (table.schema.columns.iter().filter(|column| !column.is_hidden()), self.enums());
+        shown.map(|column| Ok((column.name.clone(), Type::of_field(&column.field(), &enums)?))).collect()
+    }
+}
+
+pub fn definition_of(object: &Object) -> Result<Routine, SqlError> {
+    match &object.kind {
+        ObjectKind::Routine(stored) => Routine::parse(&stored.definition),
+        _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a function", object.name))),
+    }
+}
+
+fn is_routine(object: &Object, name: &str) -> bool {
+    matches!(&object.kind, ObjectKind::Routine(routine) if routine.name == name)
+}
+
+/// TimescaleDB's procedure, or the function that returns the results instead of discarding them.
+fn distributed_exec(is_procedure: bool) -> Result<Routine, SqlError> {
+    let head = format!("{DISTRIBUTED_EXEC}(query text, node_list text[] = NULL, transactional boolean = true)");
+    let head = match is_procedure {
+        true => format!("PROCEDURE {head}"),
+        false => format!(
+            "FUNCTION {head} RETURNS TABLE(node_name text, status text, result jsonb, sqlstate text, error text)"
+        ),
+    };
+    Routine::parse(&format!("{head} LANGUAGE {INTERNAL} AS ''"))
+}

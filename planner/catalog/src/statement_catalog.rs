@@ -1,0 +1,329 @@
+//! The tables that a statement can use: those of its catalog view, with the changes of its own transaction.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use datafusion::catalog::TableProvider;
+use datafusion::datasource::{ViewTable, provider_as_source};
+use datafusion::logical_expr::LogicalPlanBuilder;
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::activity::Activity;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::settings::Settings;
+use meridian_planner_physical::maintenance::ChunkMaintenance;
+use meridian_planner_physical::source::FragmentSource;
+use meridian_planner_physical::table::{MeridianTable, TableReader};
+use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Table};
+use meridian_proto::command::Command;
+use meridian_proto::continuous::Progress;
+use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ChunkId, ColumnId, NodeId, TableId};
+
+use crate::actor::Actor;
+
+pub const PUBLIC: &str = "public";
+
+/// The part of a statement's catalog that only its own session sees, above all the DDL of the open transaction.
+#[derive(Clone, Debug, Default)]
+pub struct Overlay {
+    pub created: Vec<TableId>,
+    pub dropped: Vec<TableId>,
+    /// Empty hypertables that get other slots at the commit.
+    pub repartitioned: Vec<TableId>,
+    /// Sequences, views, types and schemas that the transaction created or changed.
+    pub objects: Vec<Arc<Object>>,
+    pub dropped_objects: Vec<u32>,
+    pub dropped_chunks: Arc<BTreeMap<ChunkId, DroppedChunk>>,
+    /// Definitions of the created and altered tables.
+    pub altered: BTreeMap<TableId, Arc<Table>>,
+    pub comments: Vec<Comment>,
+    /// Progress of the continuous aggregates that the transaction has refreshed, by OID.
+    pub refreshed: BTreeMap<u32, Progress>,
+    /// The catalog at the snapshot that the transaction keeps.
+    pub first_view: Option<Arc<CatalogView>>,
+    /// Changes of jobs and of dimensions, made by functions.
+    pub jobs: Vec<Command>,
+    /// Relations of the running statement by name, such as the rows for RETURNING.
+    pub results: Vec<(String, Arc<dyn TableProvider>)>,
+    /// SQL schema of the session's temporary tables.
+    pub temporary: Option<String>,
+    /// The session that runs users' functions. Its type depends on this catalog, so it is not named here.
+    pub host: Option<Arc<dyn Any + Send + Sync>>,
+    /// Number of triggers within which the statement runs.
+    pub trigger_depth: i32,
+    /// The data node to whose chunks `distributed_exec` limits the hypertables.
+    pub node: Option<NodeId>,
+}
+
+/// A chunk that the open transaction drops at its commit.
+#[derive(Clone, Debug)]
+pub struct DroppedChunk {
+    pub table: TableId,
+    /// Whether the chunk still has its rows, which the transaction must not see.
+    pub is_hidden: bool,
+    /// Number of the transaction's pieces in the chunk when it was hidden or emptied.
+    pub pieces: u32,
+}
+
+impl Overlay {
+    /// The view without the dropped chunks that still have their rows.
+    pub fn hide_chunks(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+        let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
+        if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
+    }
+
+    /// Whether the transaction has changed no table or other object.
+    pub fn is_empty(&self) -> bool {
+        self.dropped.is_empty()
+            && self.altered.is_empty()
+            && self.objects.is_empty()
+            && self.dropped_objects.is_empty()
+            && self.dropped_chunks.is_empty()
+            && self.jobs.is_empty()
+            && self.results.is_empty()
+            && self.node.is_none()
+    }
+
+    pub fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Arc<Table>> {
+        let candidates = self.altered.values().chain(view.table_by_name(namespace, name));
+        candidates
+            .filter_map(|table| self.table(table))
+            .find(|table| table.namespace == namespace && table.name == name)
+    }
+
+    /// A table of the catalog with the transaction's changes; `None` if it was dropped or is private to others.
+    pub fn table(&self, table: &Arc<Table>) -> Option<Arc<Table>> {
+        let table = self.altered.get(&table.id).unwrap_or(table);
+        (self.shows(&table.namespace) && !self.dropped.contains(&table.id)).then(|| Arc::clone(table))
+    }
+
+    /// The objects of the catalog with the transaction's changes.
+    pub fn objects_of<'a>(&'a self, view: &'a CatalogView) -> impl Iterator<Item = &'a Arc<Object>> {
+        let stored = view.objects().filter(|object| self.objects.iter().all(|own| own.oid != object.oid));
+        stored
+            .chain(&self.objects)
+            .filter(|object| self.shows(&object.namespace) && !self.dropped_objects.contains(&object.oid))
+    }
+
+    fn shows(&self, namespace: &str) -> bool {
+        workspace_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
+    }
+}
+
+fn without_chunks(view: &CatalogView, chunks: impl Iterator<Item = ChunkId>) -> Arc<CatalogView> {
+    let removed = chunks.map(CatalogObjectKey::Chunk).collect();
+    let delta = CatalogDelta { from: view.version(), to: view.version(), changed: Vec::new(), removed };
+    Arc::new(view.apply(&delta).expect("the delta starts at the view's version"))
+}
+
+/// A table without the columns that the transaction has dropped.
+pub fn without_hidden(mut table: Arc<Table>) -> Arc<Table> {
+    if has_hidden(&table) {
+        Arc::make_mut(&mut table).schema.columns.retain(|column| !column.is_hidden());
+    }
+    table
+}
+
+pub fn has_hidden(table: &Table) -> bool {
+    table.schema.columns.last().is_some_and(meridian_proto::schema::Column::is_hidden)
+}
+
+/// Commands of functions in a transaction block, which the session makes a part of the transaction's DDL.
+#[derive(Clone, Debug, Default)]
+pub struct Deferred(Arc<Mutex<Vec<Command>>>);
+
+impl Deferred {
+    pub(crate) fn push(&self, command: Command) {
+        self.lock().push(command);
+    }
+
+    pub fn commands(&self) -> Vec<Command> {
+        self.lock().clone()
+    }
+
+    pub fn take(&self) -> Vec<Command> {
+        std::mem::take(&mut *self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Command>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The catalog of one statement.
+#[derive(Clone, Debug)]
+pub struct StatementCatalog {
+    pub view: Arc<CatalogView>,
+    /// The role that the statement runs as.
+    pub actor: Arc<Actor>,
+    pub overlay: Arc<Overlay>,
+    pub source: Arc<dyn FragmentSource>,
+    /// Whether a name is a relation of `pg_catalog`, which hides tables of other schemas.
+    pub is_system_name: fn(&str) -> bool,
+    pub maintenance: Arc<dyn ChunkMaintenance>,
+    pub database: String,
+    /// Schemas in which names without one are searched, after the temporary schema.
+    pub search_path: Vec<String>,
+    /// Whether names are those of a view's text, which temporary tables must not shadow.
+    pub is_in_view: bool,
+    /// Whether plans may use specialized leaves instead of the plain scan.
+    pub leaves: bool,
+    /// Settings of the session, which the system catalogs show.
+    pub settings: Arc<Mutex<Settings>>,
+    /// Sessions of the access node.
+    pub activity: Arc<Activity>,
+    pub named: NamedTables,
+    /// Changes by functions that wait for the commit; `None` outside of a transaction block.
+    pub deferred: Option<Deferred>,
+    /// Whether the statement stands between BEGIN and COMMIT.
+    pub is_in_block: bool,
+}
+
+/// The stored tables that a transaction has used, in the version that it saw first.
+#[derive(Clone, Debug, Default)]
+pub struct NamedTables(Arc<Mutex<BTreeMap<TableId, Arc<Table>>>>);
+
+impl NamedTables {
+    fn note(&self, table: &Arc<Table>) {
+        self.lock().entry(table.id).or_insert_with(|| Arc::clone(table));
+    }
+
+    pub fn ids(&self) -> Vec<TableId> {
+        self.lock().keys().copied().collect()
+    }
+
+    /// The name of a table that was dropped or altered since the transaction used it. The transaction must fail then:
+    /// its snapshot has no rows for new columns or for a new table of the same name.
+    pub fn changed_in(&self, view: &CatalogView) -> Option<String> {
+        let is_changed =
+            |table: &&Arc<Table>| view.table(table.id).is_none_or(|now| now.schema.version != table.schema.version);
+        self.lock().values().find(is_changed).map(|table| table.name.clone())
+    }
+
+    /// The name of a table that had a chunk `before` which it has no longer. The snapshot has lost those rows.
+    pub fn shrunk_since(&self, before: &CatalogView, view: &CatalogView) -> Option<String> {
+        if before.version() == view.version() {
+            return None;
+        }
+        let has_shrunk = |table: &&Arc<Table>| before.chunks_of(table.id).any(|chunk| view.chunk(chunk.id).is_none());
+        self.lock().values().find(has_shrunk).map(|table| table.name.clone())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StatementCatalog {
+    /// Finds the table with this name.
+    pub fn resolve(&self, name: &Name) -> Option<Arc<Table>> {
+        if name.schema.is_none() && (self.is_system_name)(&name.name) {
+            return None;
+        }
+        let table = self.overlay.find(&self.view, self.namespace_of(name)?, &name.name)?;
+        self.table(table.id)
+    }
+
+    pub fn table(&self, id: TableId) -> Option<Arc<Table>> {
+        let stored = self.view.table(id)?;
+        if !self.overlay.created.contains(&id) {
+            self.named.note(stored);
+        }
+        self.overlay.table(stored)
+    }
+
+    /// The schemas in which a name is searched, in order.
+    pub fn namespaces<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a str> {
+        let schema = name.schema.as_deref();
+        let temporary =
+            self.overlay.temporary.as_deref().filter(|_| schema.map_or(!self.is_in_view, |schema| schema == TEMPORARY));
+        let path = self.search_path.iter().map(String::as_str).filter(move |_| schema.is_none());
+        temporary.into_iter().chain(schema).chain(path)
+    }
+
+    /// Whether a name without a schema may mean an object of this schema.
+    pub(crate) fn searches(&self, namespace: &str) -> bool {
+        self.overlay.temporary.iter().chain(&self.search_path).any(|searched| searched == namespace)
+    }
+
+    /// The first searched schema that has a table or an object of this name.
+    pub fn namespace_of<'a>(&'a self, name: &'a Name) -> Option<&'a str> {
+        self.namespaces(name).find(|namespace| {
+            self.overlay.find(&self.view, namespace, &name.name).is_some()
+                || self.object_in(namespace, &name.name).is_some()
+        })
+    }
+
+    fn object_in(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
+        self.overlay
+            .objects_of(&self.view)
+            .find(|object| object.name == name && object.namespace == namespace && object.kind != ObjectKind::Schema)
+    }
+
+    /// The catalog with one more relation, which the statement has made for itself.
+    pub fn with_result(&self, name: &str, rows: Arc<dyn TableProvider>) -> Self {
+        let mut catalog = self.clone();
+        Arc::make_mut(&mut catalog.overlay).results.push((name.to_owned(), rows));
+        catalog
+    }
+
+    /// All stored columns of a table, hidden ones included.
+    pub fn stored_rows(&self, table: &Arc<Table>) -> Arc<dyn TableProvider> {
+        let mut reader = self.reader();
+        if let Some(node) = self.overlay.node.filter(|_| table.hypertable().is_some()) {
+            let elsewhere = self.view.chunks_of(table.id).filter(|chunk| chunk.primary != node);
+            reader.view = without_chunks(&self.view, elsewhere.map(|chunk| chunk.id));
+        }
+        Arc::new(MeridianTable::new(Arc::clone(table), reader))
+    }
+
+    pub(crate) fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+        let rows = self.stored_rows(table);
+        if !has_hidden(table) {
+            return Some(rows);
+        }
+        let shown = 0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count();
+        let scan =
+            LogicalPlanBuilder::scan("stored", provider_as_source(rows), None).and_then(|scan| scan.select(shown));
+        Some(Arc::new(ViewTable::new(scan.and_then(LogicalPlanBuilder::build).ok()?, None)))
+    }
+
+    /// All comments by object and column, with the transaction's changes.
+    pub fn comments(&self) -> BTreeMap<(u32, ColumnId), &str> {
+        let all = self.view.comments().map(AsRef::as_ref).chain(&self.overlay.comments);
+        let mut all: BTreeMap<_, _> = all.map(|of: &Comment| ((of.object, of.column), of.text.as_str())).collect();
+        all.retain(|_, text| !text.is_empty());
+        all
+    }
+
+    pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the tables of this catalog.
+    pub fn reader(&self) -> TableReader {
+        TableReader { view: Arc::clone(&self.view), source: Arc::clone(&self.source), leaves: self.leaves }
+    }
+
+    /// Sequences, views, types and schemas, with the transaction's changes.
+    pub fn objects(&self) -> Vec<Arc<Object>> {
+        self.overlay.objects_of(&self.view).cloned().collect()
+    }
+
+    /// Finds the sequence, view or type with this name.
+    pub fn object(&self, name: &Name) -> Option<Arc<Object>> {
+        self.object_in(self.namespace_of(name)?, &name.name).cloned()
+    }
+
+    /// Finds a table to write to; fails if there is none.
+    pub fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+        self.resolve(name).ok_or_else(|| match self.object(name) {
+            Some(_) => SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)),
+            None => name.not_found(),
+        })
+    }
+}

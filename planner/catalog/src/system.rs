@@ -1,0 +1,100 @@
+//! PostgreSQL's system catalogs, `pg_catalog` and `information_schema`, and the functions that clients call on them.
+//! Their rows are computed from the statement's own catalog. Queries on them are planned and executed like any other.
+
+mod constants;
+mod column_type;
+mod definitions;
+mod values;
+mod fixed;
+mod types;
+
+mod relations;
+
+mod enums;
+mod code;
+mod comments;
+mod constraints;
+mod roles;
+mod sequences;
+mod catalogs;
+mod views;
+mod information_schema;
+pub(crate) mod keywords;
+mod policy_rules;
+mod sequence_state;
+mod sessions;
+mod signals;
+
+mod objects;
+
+mod dependencies;
+
+mod call;
+mod privileges;
+mod functions;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+
+use arrow::array::RecordBatch;
+use datafusion::catalog::TableProvider;
+use datafusion::common::Result;
+
+pub use self::constants::EXTENSION;
+use self::definitions::{Definition, INFORMATION_SCHEMA};
+pub(crate) use self::functions::find as find_function;
+pub(crate) use self::keywords::{KEYWORDS, keywords};
+pub(crate) use self::objects::StatementObjects;
+pub(crate) use self::sequence_state::sequence_table;
+use self::values::batch;
+use crate::statement_catalog::StatementCatalog;
+use crate::virtual_table::VirtualTable;
+
+/// Whether a name without a schema is a relation of `pg_catalog`, which is searched before all other schemas.
+pub fn is_system_name(name: &str) -> bool {
+    definitions::find(None, name).is_some()
+}
+
+/// The relation with this name in `pg_catalog` or `information_schema`.
+pub(crate) fn system_table(
+    catalog: &StatementCatalog,
+    schema: Option<&str>,
+    name: &str,
+) -> Option<Arc<dyn TableProvider>> {
+    let definition = definitions::find(schema, name)?;
+    let catalog = catalog.clone();
+    if sessions::VIEWS.contains(&definition.name) {
+        let read = move || sessions::read(definition, catalog.clone());
+        return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
+    }
+    Some(VirtualTable::of_batches(Arc::clone(&definition.arrow), move || read(definition, &catalog)))
+}
+
+fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
+    let rows = if definition.schema == INFORMATION_SCHEMA {
+        information_schema::rows(catalog, definition.name)
+    } else {
+        catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
+    };
+    let mut rows = rows.unwrap_or_default();
+    rows.extend(code::rows(catalog, definition.name));
+    rows.extend(dependencies::rows(catalog, definition.name));
+    Ok(vec![constant(definition)?, batch(definition, &rows)?])
+}
+
+/// Rows that are the same in every cluster. They are computed once.
+fn constant(definition: &Definition) -> Result<RecordBatch> {
+    static MADE: LazyLock<Mutex<HashMap<u32, RecordBatch>>> = LazyLock::new(Mutex::default);
+    let made = || MADE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(batch) = made().get(&definition.oid) {
+        return Ok(batch.clone());
+    }
+    let mut rows = Vec::new();
+    if definition.schema != INFORMATION_SCHEMA {
+        rows = fixed::rows(definition.name);
+        rows.extend(catalogs::constant_rows(definition.name));
+    }
+    let batch = batch(definition, &rows)?;
+    made().insert(definition.oid, batch.clone());
+    Ok(batch)
+}

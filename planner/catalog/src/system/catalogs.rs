@@ -1,0 +1,220 @@
+//! Rows of `pg_catalog` that depend on the statement: its tables, its user, its database.
+
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass};
+use meridian_proto::workspace::workspace_of;
+
+use super::code::PG_PROC;
+use super::constants::{
+    EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CLASS, PG_EXTENSION, PG_NAMESPACE,
+};
+use super::fixed::functions;
+use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
+use super::types::type_row;
+use super::values::Named;
+use super::{comments, constraints, enums, roles, sequences};
+use crate::actor::access_list;
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::timescale::cluster_views::MERIDIAN_INFORMATION;
+
+/// OIDs of the access methods of tables and indexes in `pg_am`.
+const HEAP: u32 = 2;
+const BTREE: u32 = 403;
+/// Schema of the tables that the gateway keeps for itself.
+const OWN_SCHEMA: &str = "_meridian";
+/// Number of the encoding UTF8, as in `pg_encoding_to_char`.
+const UTF8: i32 = 6;
+/// Maximum number of columns of a table in PostgreSQL.
+const COLUMNS_MAX: u32 = 1600;
+const ROW_ESTIMATE_UNKNOWN: i64 = -1;
+
+/// Rows that describe the catalogs themselves.
+pub(super) fn constant_rows(relation: &str) -> Vec<Named> {
+    match relation {
+        "pg_class" => built_in().iter().map(class).collect(),
+        "pg_attribute" => built_in().iter().flat_map(attributes).collect(),
+        _ => Vec::new(),
+    }
+}
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+    Some(match relation {
+        "pg_class" => of_statement(catalog).iter().map(class).collect(),
+        "pg_attribute" => of_statement(catalog).iter().flat_map(attributes).collect(),
+        "pg_attrdef" => of_statement(catalog).iter().flat_map(defaults).collect(),
+        "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
+        "pg_database" => vec![database(catalog)],
+        "pg_extension" => vec![extension()],
+        "pg_description" => std::iter::once(comment()).chain(comments::rows(catalog)).collect(),
+        "pg_type" => enums::types(catalog),
+        "pg_enum" => enums::labels(catalog),
+        "pg_depend" => members(catalog).into_iter().chain(sequences::owners(catalog)).collect(),
+        _ => {
+            return constraints::rows(catalog, relation)
+                .or_else(|| sequences::rows(catalog, relation))
+                .or_else(|| roles::rows(catalog, relation));
+        }
+    })
+}
+
+fn class(relation: &RelationRow) -> Named {
+    let (kind, access_method) = match relation.kind {
+        RelationKind::Table => ("r", HEAP),
+        RelationKind::View => ("v", 0),
+        RelationKind::Index => ("i", BTREE),
+        RelationKind::Sequence => ("S", 0),
+    };
+    let mut row = vec![
+        ("oid", relation.oid.into()),
+        ("relname", relation.name.as_str().into()),
+        ("relnamespace", relation.schema_oid.into()),
+        ("relowner", relation.owner.0.into()),
+        ("relacl", relation.access.clone().into()),
+        ("reloptions", relation.options.clone().into()),
+        ("reltuples", ROW_ESTIMATE_UNKNOWN.into()),
+        ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
+        ("relkind", kind.into()),
+        ("relnatts", (relation.columns.len() as i64).into()),
+        ("relispopulated", true.into()),
+        ("relreplident", if relation.is_table() { "d" } else { "n" }.into()),
+        ("relhasrules", relation.is_view().into()),
+        ("relhasindex", relation.has_indexes.into()),
+        ("relhastriggers", relation.has_triggers.into()),
+        ("relchecks", (relation.checks as i64).into()),
+    ];
+    if !relation.is_view() {
+        row.extend([("relam", access_method.into()), ("relfilenode", relation.oid.into())]);
+    }
+    row
+}
+
+fn attributes(relation: &RelationRow) -> Vec<Named> {
+    relation.columns.iter().map(|column| attribute(relation.oid, column)).collect()
+}
+
+fn attribute(relation: u32, column: &ColumnRow) -> Named {
+    let identity = match column.generated {
+        Some(GeneratedKind::Identity { is_always: true }) => "a",
+        Some(GeneratedKind::Identity { is_always: false }) => "d",
+        _ => "",
+    };
+    let mut row = vec![
+        ("attrelid", relation.into()),
+        ("attname", column.name.as_str().into()),
+        ("atttypid", column.type_oid.into()),
+        ("attstattarget", (-1).into()),
+        ("attnum", column.number.into()),
+        ("attcacheoff", (-1).into()),
+        ("atttypmod", column.typmod.into()),
+        ("attnotnull", column.not_null.into()),
+        ("atthasdef", column.default.is_some().into()),
+        ("attislocal", true.into()),
+        ("attidentity", identity.into()),
+        ("attgenerated", if matches!(column.generated, Some(GeneratedKind::Stored(_))) { "s" } else { "" }.into()),
+    ];
+    if let Some(of_type) = type_row(column.type_oid) {
+        row.extend([
+            ("attlen", of_type.length.into()),
+            ("attndims", i32::from(of_type.is_array()).into()),
+            ("attbyval", of_type.by_value.into()),
+            ("attalign", of_type.align.into()),
+            ("attstorage", of_type.storage.into()),
+            ("attcollation", of_type.collation.into()),
+        ]);
+    } else {
+        // An enum type.
+        row.extend([
+            ("attlen", 4.into()),
+            ("attbyval", true.into()),
+            ("attalign", "i".into()),
+            ("attstorage", "p".into()),
+        ]);
+    }
+    row
+}
+
+/// Rows of `pg_attrdef`. Our catalog stores a default with its column. So the OID is computed from table and column,
+/// and is unique within `pg_attrdef`.
+fn defaults(relation: &RelationRow) -> Vec<Named> {
+    let default = |column: &ColumnRow| {
+        let text = column.default.clone()?;
+        Some(vec![
+            ("oid", default_oid(relation, column).into()),
+            ("adrelid", relation.oid.into()),
+            ("adnum", column.number.into()),
+            ("adbin", text.into()),
+        ])
+    };
+    relation.columns.iter().filter_map(default).collect()
+}
+
+pub(super) fn default_oid(relation: &RelationRow, column: &ColumnRow) -> u32 {
+    relation.oid.wrapping_mul(COLUMNS_MAX + 1).wrapping_add_signed(column.number.into())
+}
+
+fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> Named {
+    vec![
+        ("oid", (*oid).into()),
+        ("nspname", name.as_str().into()),
+        ("nspowner", catalog.view.access(*oid).owner.0.into()),
+        ("nspacl", access_list(&catalog.view, *oid, ObjectClass::Schema).into()),
+    ]
+}
+
+fn database(catalog: &StatementCatalog) -> Named {
+    vec![
+        ("oid", DATABASE_OID.into()),
+        ("datname", catalog.database.as_str().into()),
+        ("datdba", catalog.view.access(DATABASE_OID).owner.0.into()),
+        ("datacl", access_list(&catalog.view, DATABASE_OID, ObjectClass::Database).into()),
+        ("encoding", UTF8.into()),
+        ("datlocprovider", "c".into()),
+        ("datallowconn", true.into()),
+        ("datconnlimit", (-1).into()),
+        ("dattablespace", 1663.into()),
+        ("datcollate", "C".into()),
+        ("datctype", "C.UTF-8".into()),
+    ]
+}
+
+fn extension() -> Named {
+    vec![
+        ("oid", EXTENSION_OID.into()),
+        ("extname", EXTENSION.into()),
+        ("extowner", BOOTSTRAP.0.into()),
+        ("extnamespace", schema_oid(PUBLIC).into()),
+        ("extversion", EXTENSION_VERSION.into()),
+    ]
+}
+
+/// Members of the extension. pg_dump does not dump them, but writes CREATE EXTENSION instead.
+fn members(catalog: &StatementCatalog) -> Vec<Named> {
+    let public = schema_oid(PUBLIC);
+    let functions = functions().iter().filter(|function| Some(function.schema) == public);
+    let functions = functions.map(|function| (PG_PROC, function.oid));
+    let is_own = |schema: &str| {
+        schema_oid(schema).is_some() && (schema.contains("timescaledb") || schema == MERIDIAN_INFORMATION)
+    };
+    let schemas = schemas(catalog)
+        .into_iter()
+        .filter(|(_, name)| is_own(name) || name == OWN_SCHEMA)
+        .map(|(oid, _)| (PG_NAMESPACE, oid));
+    let views = of_statement(catalog).into_iter().filter(|relation| {
+        if relation.is_view() { is_own(&relation.schema) } else { relation.is_table() && relation.schema == OWN_SCHEMA }
+    });
+    let views = views.map(|view| (PG_CLASS, view.oid));
+    let member = |(class, oid): (u32, u32)| {
+        vec![
+            ("classid", class.into()),
+            ("objid", oid.into()),
+            ("refclassid", PG_EXTENSION.into()),
+            ("refobjid", EXTENSION_OID.into()),
+            ("deptype", "e".into()),
+        ]
+    };
+    functions.chain(schemas).chain(views).map(member).collect()
+}
+
+fn comment() -> Named {
+    vec![("objoid", EXTENSION_OID.into()), ("classoid", PG_EXTENSION.into()), ("description", EXTENSION_ABOUT.into())]
+}

@@ -1,0 +1,197 @@
+//! Users' routines and triggers in `pg_catalog` and `information_schema`.
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine};
+use meridian_planner_syntax::routines::{literal, qualified};
+use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
+use meridian_proto::role::{EVERYBODY, ObjectClass};
+
+use super::enums;
+use super::relations::schemas;
+use super::types::type_by_name;
+use super::values::{Named, Value};
+use crate::actor::access_items;
+use crate::routines::lookup::definition_of;
+use crate::statement_catalog::StatementCatalog;
+
+pub(super) const PG_PROC: u32 = 1255;
+pub(super) const PG_TRIGGER: u32 = 2620;
+/// OIDs in `pg_language`.
+const SQL: u32 = 14;
+const PLPGSQL: u32 = 13_562;
+/// Stands for the types of tables' rows, which `pg_type` does not list.
+const RECORD: u32 = 2249;
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
+    let routines = || catalog.objects().into_iter().filter_map(|object| Some((definition_of(&object).ok()?, object)));
+    match relation {
+        "pg_proc" => routines()
+            .map(|(routine, object)| [procedure(catalog, &object, &routine), parameters(catalog, &routine)].concat())
+            .collect(),
+        "routines" => routines().map(|(routine, object)| standard_routine(catalog, &object, &routine)).collect(),
+        "pg_trigger" => catalog.triggers().map(|(object, trigger)| trigger_row(catalog, object.oid, trigger)).collect(),
+        "triggers" => catalog
+            .triggers()
+            .flat_map(|(_, of)| events(of).filter_map(move |event| standard_trigger(catalog, of, event)))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+pub(super) fn routine(catalog: &StatementCatalog, oid: Option<u32>) -> Option<Routine> {
+    definition_of(catalog.object_by_oid(oid?)?).ok()
+}
+
+pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
+    let name = Name { schema: None, ..routine(catalog, Some(oid))?.name };
+    Some(catalog.routines(&name).iter().any(|found| found.oid == oid))
+}
+
+/// The name as `regproc` shows it, or with types as `regprocedure` does.
+pub(super) fn routine_name(catalog: &StatementCatalog, oid: u32, with_types: bool) -> Option<String> {
+    let routine = routine(catalog, Some(oid))?;
+    let name = if with_types { routine.signature() } else { quote_identifier(&routine.name.name) };
+    Some(if is_visible(catalog, oid)? { name } else { format!("{}.{name}", quote_identifier(&routine.name.schema?)) })
+}
+
+pub(super) fn trigger_definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) -> Option<String> {
+    let ObjectKind::Trigger(trigger) = &catalog.object_by_oid(oid)?.kind else { return None };
+    let table = catalog.table(trigger.table)?;
+    let table = if is_pretty && catalog.searches(&table.namespace) {
+        quote_identifier(&table.name)
+    } else {
+        qualified(&table.namespace, &table.name)
+    };
+    let columns: Vec<String> = trigger.columns.iter().map(|name| quote_identifier(name)).collect();
+    let shown = |event: TriggerEvent| match event {
+        TriggerEvent::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
+        event => event.word().to_owned(),
+    };
+    let (name, events) = (quote_identifier(&trigger.name), events(trigger).map(shown).collect::<Vec<_>>().join(" OR "));
+    let condition = trigger.condition.as_ref().map(|text| format!("WHEN ({text}) ")).unwrap_or_default();
+    let (timing, level, action) = (trigger.timing(), trigger.level(), action(catalog, trigger)?);
+    Some(format!("CREATE TRIGGER {name} {timing} {events} ON {table} FOR EACH {level} {condition}{action}"))
+}
+
+fn action(catalog: &StatementCatalog, trigger: &Trigger) -> Option<String> {
+    let arguments: Vec<String> = trigger.arguments.iter().map(|text| literal(text)).collect();
+    Some(format!("EXECUTE FUNCTION {}({})", routine_name(catalog, trigger.function, false)?, arguments.join(", ")))
+}
+
+fn events(trigger: &Trigger) -> impl Iterator<Item = TriggerEvent> {
+    TriggerEvent::ALL.into_iter().filter(|event| trigger.fires_on(*event))
+}
+
+fn type_oid(catalog: &StatementCatalog, name: &str) -> i64 {
+    type_by_name(name).ok().or_else(|| enums::oid_of(catalog, name)).unwrap_or(RECORD).into()
+}
+
+fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
+    let access = catalog.view.access(object.oid);
+    let is_default =
+        catalog.is_new_object(object.oid) || matches!(access.grants.as_slice(), [only] if only.grantee == EVERYBODY);
+    let settings: Vec<String> = routine
+        .settings
+        .iter()
+        .map(|(name, value)| format!("{name}={}", if value.is_empty() { "\"\"" } else { value }))
+        .collect();
+    let result = match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
+        [] => routine.returns.as_deref().unwrap_or("void"),
+        [only] if !routine.is_procedure => only.type_name.as_str(),
+        _ => "record",
+    };
+    vec![
+        ("oid", object.oid.into()),
+        ("proname", routine.name.name.as_str().into()),
+        (
+            "pronamespace",
+            schemas(catalog).iter().find(|(_, name)| *name == object.namespace).map(|(oid, _)| *oid).into(),
+        ),
+        ("proowner", access.owner.0.into()),
+        ("prolang", if routine.language == "sql" { SQL } else { PLPGSQL }.into()),
+        ("procost", 100.into()),
+        ("prorows", (i32::from(routine.returns_set) * 1000).into()),
+        ("prokind", routine.word()[..1].into()),
+        ("prosecdef", routine.is_definer.into()),
+        ("proisstrict", routine.is_strict.into()),
+        ("proretset", routine.returns_set.into()),
+        ("provolatile", routine.stability.unwrap_or("VOLATILE")[..1].to_lowercase().into()),
+        ("proparallel", "u".into()),
+        ("prorettype", type_oid(catalog, result).into()),
+        ("prosrc", routine.body.as_str().into()),
+        ("proconfig", (!settings.is_empty()).then_some(settings).into()),
+        ("proacl", (!is_default).then(|| access_items(&catalog.view, &access, ObjectClass::Routine)).into()),
+    ]
+}
+
+fn parameters(catalog: &StatementCatalog, routine: &Routine) -> Named {
+    let (all, oid) = (&routine.parameters, |of: &Parameter| type_oid(catalog, &of.type_name));
+    let inputs: Vec<i64> = all.iter().filter(|of| of.is_input()).map(oid).collect();
+    let letter = |of: &Parameter| match of.mode {
+        Mode::In => "i",
+        Mode::Out => "o",
+        Mode::InOut => "b",
+        Mode::Table => "t",
+    };
+    let (has_modes, has_names) = (all.iter().any(Parameter::is_output), all.iter().any(|of| of.name.is_some()));
+    vec![
+        ("pronargs", (inputs.len() as i64).into()),
+        ("pronargdefaults", (all.iter().filter(|of| of.default.is_some()).count() as i64).into()),
+        ("proargtypes", Value::Numbers(inputs)),
+        ("proallargtypes", has_modes.then(|| Value::Numbers(all.iter().map(oid).collect())).into()),
+        ("proargmodes", has_modes.then(|| Value::Texts(all.iter().map(letter).map(str::to_owned).collect())).into()),
+        (
+            "proargnames",
+            has_names.then(|| Value::Texts(all.iter().map(|of| of.name.clone().unwrap_or_default()).collect())).into(),
+        ),
+    ]
+}
+
+fn trigger_row(catalog: &StatementCatalog, oid: u32, trigger: &Trigger) -> Named {
+    let number = |name: &String| Some(catalog.table(trigger.table)?.schema.position(name)? as i64 + 1);
+    vec![
+        ("oid", oid.into()),
+        ("tgrelid", trigger.table.0.into()),
+        ("tgname", trigger.name.as_str().into()),
+        ("tgfoid", trigger.function.into()),
+        ("tgtype", (trigger.events | u32::from(trigger.is_for_rows) | (u32::from(trigger.is_before) << 1)).into()),
+        ("tgenabled", if trigger.is_enabled { "O" } else { "D" }.into()),
+        ("tgnargs", (trigger.arguments.len() as i64).into()),
+        ("tgattr", Value::Numbers(trigger.columns.iter().filter_map(number).collect())),
+        ("tgqual", trigger.condition.clone().into()),
+    ]
+}
+
+fn standard_routine(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
+    vec![
+        ("specific_catalog", catalog.database.as_str().into()),
+        ("specific_schema", object.namespace.as_str().into()),
+        ("specific_name", format!("{}_{}", routine.name.name, object.oid).into()),
+        ("routine_catalog", catalog.database.as_str().into()),
+        ("routine_schema", object.namespace.as_str().into()),
+        ("routine_name", routine.name.name.as_str().into()),
+        ("routine_type", routine.word().to_uppercase().into()),
+        ("data_type", (!routine.is_procedure).then(|| routine.returns.as_deref().unwrap_or("record")).into()),
+        ("routine_definition", routine.body.as_str().into()),
+        ("external_language", routine.language.to_uppercase().into()),
+        ("security_type", if routine.is_definer { "DEFINER" } else { "INVOKER" }.into()),
+    ]
+}
+
+fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: TriggerEvent) -> Option<Named> {
+    let table = catalog.table(trigger.table).filter(|_| event != TriggerEvent::Truncate)?;
+    Some(vec![
+        ("trigger_catalog", catalog.database.as_str().into()),
+        ("trigger_schema", table.namespace.as_str().into()),
+        ("trigger_name", trigger.name.as_str().into()),
+        ("event_manipulation", event.word().into()),
+        ("event_object_catalog", catalog.database.as_str().into()),
+        ("event_object_schema", table.namespace.as_str().into()),
+        ("event_object_table", table.name.as_str().into()),
+        ("action_condition", trigger.condition.clone().into()),
+        ("action_statement", action(catalog, trigger).into()),
+        ("action_orientation", trigger.level().into()),
+        ("action_timing", trigger.timing().into()),
+    ])
+}

@@ -1,0 +1,401 @@
+//! Keys, conditions, references and indexes, as `pg_constraint`, `pg_index`, `pg_indexes` and `information_schema` tell
+//! of them, and as SQL that would make them again.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
+use meridian_proto::{ColumnId, TableId};
+
+use super::relations::{is_index, schemas};
+use super::values::{Named, Value, yes_or_no};
+use crate::statement_catalog::StatementCatalog;
+
+/// A constraint with what it stands in.
+struct Held<'a> {
+    tables: &'a [Arc<Table>],
+    table: &'a Table,
+    constraint: &'a Constraint,
+}
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+    let make: fn(&Held, u32) -> Option<Named> = match relation {
+        "pg_constraint" => constraint_row,
+        "pg_index" => index_row,
+        "pg_indexes" => indexes_row,
+        _ => return None,
+    };
+    let schemas = schemas(catalog);
+    Some(each(catalog, |held| {
+        let schema = schemas.iter().find(|(_, name)| *name == held.table.namespace);
+        make(held, schema.map_or(0, |(oid, _)| *oid)).into_iter().collect()
+    }))
+}
+
+/// Rows of the views in `information_schema`.
+pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+    let database = catalog.database.as_str();
+    Some(match view {
+        "table_constraints" => {
+            let not_null = |(table, name): (&Table, String)| {
+                constraint_of_table(database, table, &name, "CHECK", Timing::default())
+            };
+            let mut rows = each(catalog, |held| table_constraint(database, held).into_iter().collect());
+            rows.extend(not_nulls(catalog, |table, name, _| not_null((table, name))));
+            rows
+        }
+        "check_constraints" => {
+            let clause = |table: &Table, name: &str, text: String| {
+                let mut row = named(database, table, name);
+                row.push(("check_clause", text.into()));
+                row
+            };
+            let mut rows = each(catalog, |held| match &held.constraint.kind {
+                ConstraintKind::Check(text) => vec![clause(held.table, &held.constraint.name, format!("({text})"))],
+                _ => Vec::new(),
+            });
+            rows.extend(not_nulls(catalog, |table, name, column| {
+                clause(table, &name, format!("{column} IS NOT NULL"))
+            }));
+            rows
+        }
+        "key_column_usage" => each(catalog, |held| key_columns(database, held)),
+        "constraint_column_usage" => each(catalog, |held| used_columns(database, held)),
+        "referential_constraints" => each(catalog, |held| reference(database, held).into_iter().collect()),
+        _ => return None,
+    })
+}
+
+/// `pg_get_constraintdef`
+pub(super) fn definition(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    found(catalog, oid, |held| held.definition(catalog))
+}
+
+/// `pg_get_indexdef`; `column`: the name of that one alone, counted from 1.
+pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usize) -> Option<String> {
+    found(catalog, oid, |held| match column {
+        0 => held.index_definition(),
+        number => held.parts().into_iter().nth(number - 1),
+    })
+}
+
+fn found(catalog: &StatementCatalog, oid: u32, tell: impl Fn(&Held) -> Option<String>) -> Option<String> {
+    let tables = catalog.tables();
+    let all = tables.iter().flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)));
+    let (table, constraint) = all.into_iter().find(|(_, constraint)| constraint.oid == oid)?;
+    tell(&Held { tables: &tables, table, constraint })
+}
+
+fn each(catalog: &StatementCatalog, rows: impl Fn(&Held) -> Vec<Named>) -> Vec<Named> {
+    let tables = catalog.tables();
+    let of_table = |table: &Arc<Table>| -> Vec<Named> {
+        let held = table.constraints.iter().map(|constraint| Held { tables: &tables, table, constraint });
+        held.flat_map(|held| rows(&held)).collect()
+    };
+    tables.iter().flat_map(of_table).collect()
+}
+
+/// NOT NULL is a condition with a name of its own to the SQL standard.
+fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> Named) -> Vec<Named> {
+    let schemas = schemas(catalog);
+    let mut rows = Vec::new();
+    for table in catalog.tables() {
+        let schema = schemas.iter().find(|(_, name)| *name == table.namespace).map_or(0, |(oid, _)| *oid);
+        for (number, column) in (1..).zip(&table.schema.columns).filter(|(_, column)| column.not_null) {
+            rows.push(row(&table, format!("{schema}_{}_{number}_not_null", table.id), &column.name));
+        }
+    }
+    rows
+}
+
+impl Held<'_> {
+    fn other(&self, id: TableId) -> Option<&Table> {
+        if id == self.table.id {
+            return Some(self.table);
+        }
+        self.tables.iter().find(|table| table.id == id).map(AsRef::as_ref)
+    }
+
+    fn column_names(&self, columns: &[ColumnId]) -> Vec<String> {
+        names(self.table, columns).iter().map(|name| quote_identifier(name)).collect()
+    }
+
+    /// The columns and expressions of an index, as SQL.
+    fn parts(&self) -> Vec<String> {
+        let key = self.constraint.key().filter(|key| !key.parts.is_empty());
+        key.map_or_else(|| self.column_names(&self.constraint.columns), |key| key.parts.clone())
+    }
+
+    /// The key that a reference points to.
+    fn referred_key(&self, foreign: &ForeignKey) -> Option<(&Table, &Constraint)> {
+        let other = self.other(foreign.table)?;
+        Some((other, other.constraints.iter().find(|key| key.is_key_of(&foreign.columns))?))
+    }
+
+    /// `None` for an index that is no constraint.
+    fn definition(&self, catalog: &StatementCatalog) -> Option<String> {
+        let columns = self.column_names(&self.constraint.columns).join(", ");
+        Some(match &self.constraint.kind {
+            ConstraintKind::Key(key) if key.is_index => return None,
+            ConstraintKind::Key(key) if key.is_primary => format!("PRIMARY KEY ({columns})"),
+            ConstraintKind::Key(key) if key.nulls_equal => format!("UNIQUE NULLS NOT DISTINCT ({columns})"),
+            ConstraintKind::Key(_) => format!("UNIQUE ({columns})"),
+            ConstraintKind::Check(text) => format!("CHECK (({text}))"),
+            ConstraintKind::Foreign(foreign) => {
+                let other = self.other(foreign.table)?;
+                let referred: Vec<_> =
+                    names(other, &foreign.columns).iter().map(|name| quote_identifier(name)).collect();
+                let name = if catalog.searches(&other.namespace) {
+                    quote_identifier(&other.name)
+                } else {
+                    format!("{}.{}", quote_identifier(&other.namespace), quote_identifier(&other.name))
+                };
+                let mut text = format!("FOREIGN KEY ({columns}) REFERENCES {name}({})", referred.join(", "));
+                for (event, action) in [("UPDATE", foreign.on_update), ("DELETE", foreign.on_delete)] {
+                    if action != ReferenceAction::NoAction {
+                        text.push_str(&format!(" ON {event} {}", action_words(action)));
+                    }
+                }
+                text.extend(foreign.timing.is_deferrable.then_some(" DEFERRABLE"));
+                text.extend(foreign.timing.is_deferred.then_some(" INITIALLY DEFERRED"));
+                text
+            }
+            ConstraintKind::Index(_) => return None,
+        })
+    }
+
+    fn index_definition(&self) -> Option<String> {
+        let unique = if self.constraint.key().is_some() { "UNIQUE " } else { "" };
+        let columns = match &self.constraint.kind {
+            ConstraintKind::Index(text) => text.clone(),
+            ConstraintKind::Key(key) => {
+                let nulls = if key.nulls_equal { " NULLS NOT DISTINCT" } else { "" };
+                let condition = key.condition.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
+                format!("btree ({}){nulls}{condition}", self.parts().join(", "))
+            }
+            _ => return None,
+        };
+        let (name, schema) = (quote_identifier(&self.constraint.name), quote_identifier(&self.table.namespace));
+        let table = quote_identifier(&self.table.name);
+        Some(format!("CREATE {unique}INDEX {name} ON {schema}.{table} USING {columns}"))
+    }
+}
+
+fn names(table: &Table, columns: &[ColumnId]) -> Vec<String> {
+    columns.iter().filter_map(|id| table.schema.column(*id)).map(|column| column.name.clone()).collect()
+}
+
+/// Places of columns, counted from 1, as `pg_attribute` has them.
+fn places(table: &Table, columns: &[ColumnId]) -> Value {
+    let place = |id: &ColumnId| table.schema.columns.iter().position(|column| column.id == *id);
+    Value::Numbers(columns.iter().filter_map(place).map(|place| place as i64 + 1).collect())
+}
+
+fn action_words(action: ReferenceAction) -> &'static str {
+    match action {
+        ReferenceAction::NoAction => "NO ACTION",
+        ReferenceAction::Restrict => "RESTRICT",
+        ReferenceAction::Cascade => "CASCADE",
+        ReferenceAction::SetNull => "SET NULL",
+        ReferenceAction::SetDefault => "SET DEFAULT",
+    }
+}
+
+fn action_letter(action: ReferenceAction) -> &'static str {
+    match action {
+        ReferenceAction::NoAction => "a",
+        ReferenceAction::Restrict => "r",
+        ReferenceAction::Cascade => "c",
+        ReferenceAction::SetNull => "n",
+        ReferenceAction::SetDefault => "d",
+    }
+}
+
+fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
+    let Held { table, constraint, .. } = held;
+    let kind = match &constraint.kind {
+        ConstraintKind::Key(key) if key.is_index => return None,
+        ConstraintKind::Key(key) if key.is_primary => "p",
+        ConstraintKind::Key(_) => "u",
+        ConstraintKind::Check(_) => "c",
+        ConstraintKind::Foreign(_) => "f",
+        ConstraintKind::Index(_) => return None,
+    };
+    let mut row = vec![
+        ("oid", constraint.oid.into()),
+        ("conname", constraint.name.as_str().into()),
+        ("connamespace", schema.into()),
+        ("contype", kind.into()),
+        ("convalidated", true.into()),
+        ("conrelid", table.id.0.into()),
+        ("conislocal", true.into()),
+        ("connoinherit", (kind != "c").into()),
+        ("conkey", places(table, &constraint.columns)),
+    ];
+    match &constraint.kind {
+        ConstraintKind::Foreign(foreign) => {
+            let key = held.referred_key(foreign);
+            row.extend([
+                ("conindid", key.map_or(0, |(_, key)| key.oid).into()),
+                ("confrelid", foreign.table.0.into()),
+                ("confupdtype", action_letter(foreign.on_update).into()),
+                ("confdeltype", action_letter(foreign.on_delete).into()),
+                ("condeferrable", foreign.timing.is_deferrable.into()),
+                ("condeferred", foreign.timing.is_deferred.into()),
+                ("confmatchtype", "s".into()),
+                ("confkey", key.map_or(Value::Null, |(other, _)| places(other, &foreign.columns))),
+            ]);
+        }
+        kind => {
+            row.extend([("confupdtype", " ".into()), ("confdeltype", " ".into()), ("confmatchtype", " ".into())]);
+            match kind {
+                ConstraintKind::Check(text) => row.push(("conbin", text.as_str().into())),
+                _ => row.push(("conindid", constraint.oid.into())),
+            }
+        }
+    }
+    Some(row)
+}
+
+fn index_row(held: &Held, _schema: u32) -> Option<Named> {
+    let Held { table, constraint, .. } = held;
+    if !is_index(constraint) {
+        return None;
+    }
+    let key = constraint.key();
+    let count = held.parts().len();
+    // An expression has the place 0.
+    let place = |part: &String| {
+        let is_named = |name: &String| *part == *name || *part == format!("\"{name}\"");
+        table.schema.columns.iter().position(|column| is_named(&column.name)).map_or(0, |place| place as i64 + 1)
+    };
+    let computed =
+        key.filter(|key| !key.parts.is_empty()).map(|key| Value::Numbers(key.parts.iter().map(place).collect()));
+    let zeros = || Value::Numbers(vec![0; count]);
+    Some(vec![
+        ("indexrelid", constraint.oid.into()),
+        ("indrelid", table.id.0.into()),
+        ("indnatts", (count as i64).into()),
+        ("indnkeyatts", (count as i64).into()),
+        ("indisunique", key.is_some().into()),
+        ("indnullsnotdistinct", key.is_some_and(|key| key.nulls_equal).into()),
+        ("indisprimary", key.is_some_and(|key| key.is_primary).into()),
+        ("indimmediate", true.into()),
+        ("indisvalid", true.into()),
+        ("indisready", true.into()),
+        ("indislive", true.into()),
+        ("indkey", computed.unwrap_or_else(|| places(table, &constraint.columns))),
+        ("indpred", key.and_then(|key| key.condition.as_deref()).map_or(Value::Null, Value::from)),
+        ("indcollation", zeros()),
+        ("indclass", zeros()),
+        ("indoption", zeros()),
+    ])
+}
+
+fn indexes_row(held: &Held, _schema: u32) -> Option<Named> {
+    Some(vec![
+        ("schemaname", held.table.namespace.as_str().into()),
+        ("tablename", held.table.name.as_str().into()),
+        ("indexname", held.constraint.name.as_str().into()),
+        ("indexdef", held.index_definition()?.into()),
+    ])
+}
+
+/// The first three columns of every view about constraints.
+fn named(database: &str, table: &Table, name: &str) -> Named {
+    vec![
+        ("constraint_catalog", database.into()),
+        ("constraint_schema", table.namespace.as_str().into()),
+        ("constraint_name", name.into()),
+    ]
+}
+
+fn of_table(database: &str, table: &Table) -> Named {
+    vec![
+        ("table_catalog", database.into()),
+        ("table_schema", table.namespace.as_str().into()),
+        ("table_name", table.name.as_str().into()),
+    ]
+}
+
+fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: Timing) -> Named {
+    let mut row = named(database, table, name);
+    row.extend(of_table(database, table));
+    row.extend([
+        ("constraint_type", kind.into()),
+        ("is_deferrable", yes_or_no(timing.is_deferrable).into()),
+        ("initially_deferred", yes_or_no(timing.is_deferred).into()),
+        ("enforced", "YES".into()),
+    ]);
+    row
+}
+
+fn table_constraint(database: &str, held: &Held) -> Option<Named> {
+    let kind = match &held.constraint.kind {
+        ConstraintKind::Key(key) if key.is_index => return None,
+        ConstraintKind::Key(key) if key.is_primary => "PRIMARY KEY",
+        ConstraintKind::Key(_) => "UNIQUE",
+        ConstraintKind::Check(_) => "CHECK",
+        ConstraintKind::Foreign(_) => "FOREIGN KEY",
+        ConstraintKind::Index(_) => return None,
+    };
+    let timing = held.constraint.foreign().map(|foreign| foreign.timing).unwrap_or_default();
+    let mut row = constraint_of_table(database, held.table, &held.constraint.name, kind, timing);
+    if let Some(key) = held.constraint.key().filter(|key| !key.is_primary) {
+        row.push(("nulls_distinct", yes_or_no(!key.nulls_equal).into()));
+    }
+    Some(row)
+}
+
+fn key_columns(database: &str, held: &Held) -> Vec<Named> {
+    let foreign = held.constraint.foreign();
+    if foreign.is_none() && held.constraint.key().is_none_or(|key| key.is_index) {
+        return Vec::new();
+    }
+    let key = foreign.and_then(|foreign| Some((foreign, held.referred_key(foreign)?.1)));
+    let row = |(index, name): (usize, String)| {
+        let mut row = named(database, held.table, &held.constraint.name);
+        row.extend(of_table(database, held.table));
+        row.extend([("column_name", name.into()), ("ordinal_position", (index as i64 + 1).into())]);
+        let place = key.and_then(|(foreign, key)| key.columns.iter().position(|id| *id == foreign.columns[index]));
+        row.push(("position_in_unique_constraint", place.map(|place| place as i64 + 1).into()));
+        row
+    };
+    names(held.table, &held.constraint.columns).into_iter().enumerate().map(row).collect()
+}
+
+/// A reference uses the columns that it points to.
+fn used_columns(database: &str, held: &Held) -> Vec<Named> {
+    if matches!(held.constraint.kind, ConstraintKind::Index(_)) || held.constraint.key().is_some_and(|key| key.is_index)
+    {
+        return Vec::new();
+    }
+    let (table, columns) = match held.constraint.foreign() {
+        Some(foreign) => (held.other(foreign.table), &foreign.columns),
+        None => (Some(held.table), &held.constraint.columns),
+    };
+    let Some(table) = table else { return Vec::new() };
+    let row = |name: String| {
+        let mut row = of_table(database, table);
+        row.push(("column_name", name.into()));
+        row.extend(named(database, held.table, &held.constraint.name));
+        row
+    };
+    names(table, columns).into_iter().map(row).collect()
+}
+
+fn reference(database: &str, held: &Held) -> Option<Named> {
+    let foreign = held.constraint.foreign()?;
+    let (other, key) = held.referred_key(foreign)?;
+    let mut row = named(database, held.table, &held.constraint.name);
+    row.extend([
+        ("unique_constraint_catalog", database.into()),
+        ("unique_constraint_schema", other.namespace.as_str().into()),
+        ("unique_constraint_name", key.name.as_str().into()),
+        ("match_option", "NONE".into()),
+        ("update_rule", action_words(foreign.on_update).into()),
+        ("delete_rule", action_words(foreign.on_delete).into()),
+    ]);
+    Some(row)
+}

@@ -1,0 +1,187 @@
+//! Dependencies of objects on relations, by which pg_dump and dbt order their work. As in PostgreSQL, a view
+//! depends through its rule in `pg_rewrite`. The rule has the view's OID.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_syntax::walk::visit_relations;
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::object::ObjectKind;
+
+use super::catalogs::default_oid;
+use super::code::{PG_PROC, PG_TRIGGER};
+use super::constants::PG_CLASS;
+use super::objects::StatementObjects;
+use super::policy_rules;
+use super::policy_rules::Rule;
+use super::relations::of_statement;
+use super::values::Named;
+use crate::routines::lookup::definition_of;
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+const PG_ATTRDEF: u32 = 2604;
+const PG_CONSTRAINT: u32 = 2606;
+const PG_REWRITE: u32 = 2618;
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
+    match relation {
+        "pg_rewrite" => {
+            let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
+            views.map(|view| rule(view.oid)).chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
+        }
+        "pg_depend" => {
+            let objects = StatementObjects::new(catalog.clone());
+            [
+                of_views(&objects),
+                of_defaults(&objects),
+                of_routines(&objects),
+                of_constraints(catalog),
+                of_triggers(catalog),
+                of_policies(catalog),
+            ]
+            .concat()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn rule(view: u32) -> Named {
+    vec![
+        ("oid", view.into()),
+        ("rulename", "_RETURN".into()),
+        ("ev_class", view.into()),
+        ("ev_type", "1".into()),
+        ("ev_enabled", "O".into()),
+        ("is_instead", true.into()),
+    ]
+}
+
+fn policy_rule(rule: &Rule) -> Named {
+    vec![
+        ("oid", rule.oid.into()),
+        ("rulename", rule.job.as_ref().map_or("integer_now", |job| job.procedure.as_str()).into()),
+        ("ev_class", rule.table.id.0.into()),
+        ("ev_type", "3".into()),
+        ("ev_enabled", "O".into()),
+        ("is_instead", false.into()),
+    ]
+}
+
+/// A policy is restored after the rows of its tables, and after the function that tells their time.
+fn of_policies(catalog: &StatementCatalog) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for Rule { oid, table, job } in policy_rules::all(catalog) {
+        let raw = catalog.raw_table(&table);
+        rows.extend(
+            BTreeSet::from([table.id.0, raw.id.0]).into_iter().map(|table| dependency(PG_REWRITE, oid, table, "a")),
+        );
+        if job.is_some() && catalog.integer_now_of(&raw).is_some() {
+            rows.push(between((PG_REWRITE, oid), (PG_REWRITE, raw.id.0), "n"));
+        }
+    }
+    rows
+}
+
+fn of_views(objects: &StatementObjects) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in objects.catalog.objects() {
+        let ObjectKind::View(view) = &object.kind else { continue };
+        let Ok(query) = parse_query_text(&view.query) else { continue };
+        let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
+        let _ = visit_relations(&*query, |name| {
+            used.extend(relation_oid(objects, &name.to_string()));
+            ControlFlow::<()>::Continue(())
+        });
+        rows.push(dependency(PG_REWRITE, object.oid, object.oid, "i"));
+        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, object.oid, relation, "n")));
+    }
+    rows
+}
+
+fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
+    let sequence_in = |default: &str| relation_oid(objects, default.split_once("nextval('")?.1.split_once('\'')?.0);
+    let mut rows = Vec::new();
+    for table in of_statement(&objects.catalog) {
+        for column in &table.columns {
+            if let Some(sequence) = column.default.as_deref().and_then(sequence_in) {
+                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), table.oid, "a"));
+                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), sequence, "n"));
+            }
+        }
+    }
+    rows
+}
+
+/// Routines that return the rows of a relation, and views that call routines.
+fn of_routines(objects: &StatementObjects) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in objects.catalog.objects() {
+        if let ObjectKind::View(view) = &object.kind {
+            for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
+                rows.push(between((PG_REWRITE, object.oid), (PG_PROC, called.oid), "n"));
+            }
+        }
+        let result = definition_of(&object).ok().and_then(|routine| routine.returns).filter(|name| name.contains('.'));
+        rows.extend(
+            result
+                .and_then(|name| relation_oid(objects, &name))
+                .map(|table| dependency(PG_PROC, object.oid, table, "n")),
+        );
+    }
+    rows
+}
+
+/// Without these, `pg_restore --jobs` adds a foreign key before the key and the rows that it refers to.
+fn of_constraints(catalog: &StatementCatalog) -> Vec<Named> {
+    let address = |constraint: &Constraint| match &constraint.kind {
+        ConstraintKind::Key(key) if key.is_index => (PG_CLASS, constraint.oid),
+        ConstraintKind::Index(_) => (PG_CLASS, constraint.oid),
+        _ => (PG_CONSTRAINT, constraint.oid),
+    };
+    let (tables, mut rows) = (catalog.tables(), Vec::new());
+    for table in &tables {
+        for constraint in table.constraints.iter().filter(|of| !matches!(of.kind, ConstraintKind::Check(_))) {
+            rows.push(between(address(constraint), (PG_CLASS, table.id.0), "a"));
+            let Some(foreign) = constraint.foreign() else { continue };
+            rows.push(between(address(constraint), (PG_CLASS, foreign.table.0), "n"));
+            let other = tables.iter().find(|other| other.id == foreign.table);
+            let key = other.and_then(|other| other.constraints.iter().find(|key| key.is_key_of(&foreign.columns)));
+            rows.extend(key.map(|key| between(address(constraint), address(key), "n")));
+        }
+    }
+    rows
+}
+
+/// Without these, `pg_restore --jobs` may create a trigger before the rows, and fire it for them.
+fn of_triggers(catalog: &StatementCatalog) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in catalog.objects() {
+        if let ObjectKind::Trigger(trigger) = &object.kind {
+            rows.push(dependency(PG_TRIGGER, object.oid, trigger.table.0, "a"));
+        }
+    }
+    rows
+}
+
+/// Finds a stored name, which may leave out `public` whatever the reader's search path is.
+fn relation_oid(objects: &StatementObjects, name: &str) -> Option<u32> {
+    [format!("{PUBLIC}.{name}"), name.to_owned()].iter().find_map(|name| objects.find(CatalogType::Regclass, name).ok())
+}
+
+fn dependency(class: u32, object: u32, relation: u32, kind: &str) -> Named {
+    between((class, object), (PG_CLASS, relation), kind)
+}
+
+fn between((class, object): (u32, u32), (used_class, used): (u32, u32), kind: &str) -> Named {
+    vec![
+        ("classid", class.into()),
+        ("objid", object.into()),
+        ("refclassid", used_class.into()),
+        ("refobjid", used.into()),
+        ("deptype", kind.into()),
+    ]
+}

@@ -1,0 +1,267 @@
+//! Rows of the SQL standard's `information_schema`, with PostgreSQL's columns and words
+//! (<https://www.postgresql.org/docs/15/information-schema.html>).
+
+use meridian_proto::constraint::GeneratedKind;
+
+use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
+use super::types::{numeric_limits, type_name, type_row};
+use super::values::{Named, yes_or_no};
+use super::views::view_query;
+use super::{constraints, roles, sequences};
+use crate::statement_catalog::StatementCatalog;
+
+/// Maximum size of a text in bytes, as PostgreSQL reports it.
+const TEXT_BYTES: i32 = 1 << 30;
+/// Maximum size of a character in UTF-8.
+const CHARACTER_BYTES: i32 = 4;
+/// Number that PostgreSQL adds to a length in a type modifier.
+const LENGTH_HEADER: i32 = 4;
+/// Maximum number of digits of fractional seconds.
+const SECOND_DIGITS: i32 = 6;
+/// Value for unlimited digits in the type modifier of an interval.
+const ALL_DIGITS: i32 = 0xffff;
+
+/// Table privileges that also exist for single columns.
+const COLUMN_PRIVILEGES: [&str; 4] = ["INSERT", "SELECT", "UPDATE", "REFERENCES"];
+
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+    let database = catalog.database.as_str();
+    let all = || built_in().iter().cloned().chain(of_statement(catalog)).filter(|of| roles::may_see(catalog, of));
+    let relations = || of_statement(catalog).into_iter().filter(RelationRow::has_rows);
+    Some(match view {
+        "information_schema_catalog_name" => vec![vec![("catalog_name", database.into())]],
+        "schemata" => schemas(catalog).iter().map(|(oid, name)| schema(catalog, *oid, name)).collect(),
+        "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
+        "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
+        "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(catalog, &relation)).collect(),
+        "sequences" => sequences::information(catalog),
+        "table_privileges" | "role_table_grants" => {
+            relations().flat_map(|relation| table_privileges(catalog, &relation)).collect()
+        }
+        "column_privileges" | "role_column_grants" => {
+            relations().flat_map(|relation| column_privileges(catalog, &relation)).collect()
+        }
+        "character_sets" => vec![vec![
+            ("character_set_name", "UTF8".into()),
+            ("character_repertoire", "UCS".into()),
+            ("form_of_use", "UTF8".into()),
+            ("default_collate_catalog", database.into()),
+        ]],
+        _ => return constraints::information(catalog, view).or_else(|| roles::information(catalog, view)),
+    })
+}
+
+fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {
+    vec![
+        ("catalog_name", catalog.database.as_str().into()),
+        ("schema_name", name.into()),
+        ("schema_owner", roles::owner_name(catalog, oid).into()),
+    ]
+}
+
+fn named(database: &str, relation: &RelationRow) -> Named {
+    vec![
+        ("table_catalog", database.into()),
+        ("table_schema", relation.schema.as_str().into()),
+        ("table_name", relation.name.as_str().into()),
+    ]
+}
+
+fn table(database: &str, relation: &RelationRow) -> Named {
+    let mut row = named(database, relation);
+    row.extend([
+        ("table_type", if relation.is_view() { "VIEW" } else { "BASE TABLE" }.into()),
+        ("is_insertable_into", yes_or_no(relation.is_table()).into()),
+        ("is_typed", "NO".into()),
+    ]);
+    row
+}
+
+fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
+    let mut row = named(&catalog.database, relation);
+    row.extend([("check_option", "NONE".into()), ("view_definition", view_query(catalog, relation.oid).into())]);
+    let never = [
+        "is_updatable",
+        "is_insertable_into",
+        "is_trigger_updatable",
+        "is_trigger_deletable",
+        "is_trigger_insertable_into",
+    ];
+    row.extend(never.map(|name| (name, "NO".into())));
+    row
+}
+
+fn granted(mut row: Named, (grantor, grantee, privilege, is_grantable): (String, String, &str, bool)) -> Named {
+    row.extend([
+        ("grantor", grantor.into()),
+        ("grantee", grantee.into()),
+        ("privilege_type", privilege.into()),
+        ("is_grantable", yes_or_no(is_grantable).into()),
+    ]);
+    row
+}
+
+fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+    let row = |grant: (String, String, &'static str, bool)| {
+        let is_select = grant.2 == "SELECT";
+        let mut row = granted(named(&catalog.database, relation), grant);
+        row.push(("with_hierarchy", yes_or_no(is_select).into()));
+        row
+    };
+    roles::grants(catalog, relation).into_iter().map(row).collect()
+}
+
+fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+    let grants: Vec<_> =
+        roles::grants(catalog, relation).into_iter().filter(|grant| COLUMN_PRIVILEGES.contains(&grant.2)).collect();
+    let of_column = |column: &ColumnRow| {
+        let mut row = named(&catalog.database, relation);
+        row.push(("column_name", column.name.as_str().into()));
+        grants.iter().map(|grant| granted(row.clone(), grant.clone())).collect::<Vec<_>>()
+    };
+    relation.columns.iter().flat_map(of_column).collect()
+}
+
+fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+    let (database, enums) = (catalog.database.as_str(), meridian_planner_logical::plan::Relations::enums(catalog));
+    let row = |column: &ColumnRow| {
+        let own_type = enums.by_oid(column.type_oid);
+        let identity = match column.generated {
+            Some(GeneratedKind::Identity { is_always }) => Some(if is_always { "ALWAYS" } else { "BY DEFAULT" }),
+            _ => None,
+        };
+        let stored = column.default.clone().filter(|_| matches!(column.generated, Some(GeneratedKind::Stored(_))));
+        let mut row = named(database, relation);
+        row.extend([
+            ("column_name", column.name.as_str().into()),
+            ("ordinal_position", column.number.into()),
+            ("column_default", column.default.clone().filter(|_| stored.is_none()).into()),
+            ("is_nullable", yes_or_no(!column.not_null).into()),
+            ("data_type", own_type.map_or_else(|| data_type(column), |_| "USER-DEFINED".to_owned()).into()),
+            ("character_maximum_length", length(column).into()),
+            ("character_octet_length", octets(column).into()),
+            ("datetime_precision", second_digits(column).into()),
+            ("interval_type", interval_fields(column).into()),
+            ("udt_catalog", database.into()),
+            ("udt_schema", own_type.map_or("pg_catalog", |of| of.namespace.as_str()).into()),
+            ("udt_name", own_type.map_or(short_name(column), |of| of.name.as_str()).into()),
+            ("dtd_identifier", column.number.to_string().into()),
+            ("is_self_referencing", "NO".into()),
+            ("is_identity", yes_or_no(identity.is_some()).into()),
+            ("identity_generation", identity.into()),
+            ("identity_cycle", "NO".into()),
+            ("is_generated", if stored.is_some() { "ALWAYS" } else { "NEVER" }.into()),
+            ("generation_expression", stored.into()),
+            ("is_updatable", yes_or_no(relation.is_table()).into()),
+        ]);
+        let (precision, radix, scale) = numeric(column);
+        row.extend([
+            ("numeric_precision", precision.into()),
+            ("numeric_precision_radix", radix.into()),
+            ("numeric_scale", scale.into()),
+        ]);
+        row
+    };
+    relation.columns.iter().map(row).collect()
+}
+
+/// The type's name without length or precision.
+fn data_type(column: &ColumnRow) -> String {
+    if type_row(column.type_oid).is_some_and(|row| row.element != 0 && row.length == -1) {
+        return "ARRAY".to_owned();
+    }
+    type_name(column.type_oid, None).unwrap_or_default()
+}
+
+/// The type's name in `pg_type`.
+fn short_name(column: &ColumnRow) -> &'static str {
+    type_row(column.type_oid).map_or("", |row| row.name)
+}
+
+fn length(column: &ColumnRow) -> Option<i32> {
+    let is_sized = matches!(short_name(column), "varchar" | "bpchar") && column.typmod >= LENGTH_HEADER;
+    is_sized.then_some(column.typmod - LENGTH_HEADER)
+}
+
+fn octets(column: &ColumnRow) -> Option<i32> {
+    match length(column) {
+        Some(length) => length.checked_mul(CHARACTER_BYTES),
+        None => matches!(short_name(column), "text" | "varchar" | "bpchar").then_some(TEXT_BYTES),
+    }
+}
+
+/// Precision, radix of the precision, and scale of a number.
+fn numeric(column: &ColumnRow) -> (Option<i32>, Option<i32>, Option<i32>) {
+    match short_name(column) {
+        "int2" => (Some(16), Some(2), Some(0)),
+        "int4" => (Some(32), Some(2), Some(0)),
+        "int8" => (Some(64), Some(2), Some(0)),
+        "float4" => (Some(24), Some(2), None),
+        "float8" => (Some(53), Some(2), None),
+        "numeric" if column.typmod < 0 => (None, Some(10), None),
+        "numeric" => {
+            let (precision, scale) = numeric_limits(column.typmod);
+            (Some(precision.into()), Some(10), Some(scale.into()))
+        }
+        _ => (None, None, None),
+    }
+}
+
+fn second_digits(column: &ColumnRow) -> Option<i32> {
+    let limited = |digits: i32| Some(if digits == ALL_DIGITS { SECOND_DIGITS } else { digits });
+    match short_name(column) {
+        "date" => Some(0),
+        "time" | "timestamp" | "timestamptz" | "interval" if column.typmod < 0 => Some(SECOND_DIGITS),
+        "time" | "timestamp" | "timestamptz" => Some(column.typmod),
+        "interval" => limited(column.typmod & ALL_DIGITS),
+        _ => None,
+    }
+}
+
+/// The declared fields of an interval, such as DAY TO SECOND.
+fn interval_fields(column: &ColumnRow) -> Option<String> {
+    let name = type_name(column.type_oid, Some(column.typmod))?;
+    let fields = name.strip_prefix("interval ")?;
+    Some(fields.to_ascii_uppercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::SqlType;
+    use meridian_proto::modifier::{Fields, Modifier};
+
+    use super::*;
+
+    fn column(sql_type: &SqlType, modifier: Option<Modifier>) -> ColumnRow {
+        ColumnRow {
+            number: 1,
+            name: "c".to_owned(),
+            type_oid: sql_type.oid(),
+            typmod: modifier.map_or_else(|| sql_type.typmod(), Modifier::typmod),
+            not_null: false,
+            default: None,
+            generated: None,
+        }
+    }
+
+    #[test]
+    fn types_are_told_in_postgresqls_words() {
+        let list = column(&SqlType::Array(Box::new(SqlType::Int4)), None);
+        assert_eq!((data_type(&list).as_str(), short_name(&list)), ("ARRAY", "_int4"));
+        let varchar = column(&SqlType::Varchar(Some(5)), None);
+        assert_eq!(
+            (data_type(&varchar).as_str(), length(&varchar), octets(&varchar)),
+            ("character varying", Some(5), Some(20))
+        );
+        assert_eq!(octets(&column(&SqlType::Text, None)), Some(TEXT_BYTES));
+        assert_eq!(numeric(&column(&SqlType::Numeric(Some((10, 2))), None)), (Some(10), Some(10), Some(2)));
+        assert_eq!(second_digits(&column(&SqlType::Timestamptz, None)), Some(6));
+        assert_eq!(second_digits(&column(&SqlType::Timestamp, Some(Modifier::Digits(3)))), Some(3));
+        let modifier = Modifier::Interval { fields: Some(Fields::DayToSecond), digits: Some(2) };
+        let interval = column(&SqlType::Interval, Some(modifier));
+        assert_eq!(
+            (second_digits(&interval), interval_fields(&interval)),
+            (Some(2), Some("DAY TO SECOND(2)".to_owned()))
+        );
+    }
+}

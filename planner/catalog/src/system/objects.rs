@@ -1,0 +1,161 @@
+//! Looks up objects by name and OID, for types such as `regclass`.
+
+use std::sync::OnceLock;
+
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::RoleId;
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};
+
+use super::definitions::PG_CATALOG;
+use super::fixed::{FunctionRow, functions};
+use super::relations::{RelationRow, SCHEMAS, built_in, of_statement, schemas};
+use super::types::{type_by_name, type_name};
+use super::{code, enums};
+use crate::actor::{role_id, role_name};
+use crate::relation::{Relation, qualified_chunk_name};
+use crate::statement_catalog::StatementCatalog;
+
+/// All objects of a statement. They are collected only once, since lookups happen for every row.
+#[derive(Debug)]
+pub(crate) struct StatementObjects {
+    pub catalog: StatementCatalog,
+    /// Relations that are not built in.
+    relations: OnceLock<Vec<RelationRow>>,
+}
+
+impl StatementObjects {
+    pub(crate) fn new(catalog: StatementCatalog) -> Self {
+        Self { catalog, relations: OnceLock::new() }
+    }
+
+    fn relations(&self) -> &[RelationRow] {
+        self.relations.get_or_init(|| {
+            let mut relations = of_statement(&self.catalog);
+            relations.sort_by_key(|relation| relation.oid);
+            relations
+        })
+    }
+
+    pub(super) fn relation(&self, oid: u32) -> Option<&RelationRow> {
+        let own = self.relations();
+        let place = own.binary_search_by_key(&oid, |relation| relation.oid);
+        match place {
+            Ok(place) => own.get(place),
+            Err(_) => built_in().iter().find(|relation| relation.oid == oid),
+        }
+    }
+
+    /// Whether the relation can be named without its schema.
+    pub(super) fn is_visible(&self, relation: &RelationRow) -> bool {
+        relation.schema == PG_CATALOG || self.catalog.searches(&relation.schema)
+    }
+
+    fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {
+        let name = Name::parse(text)?;
+        let is_in = |relation: &RelationRow| match &name.schema {
+            Some(schema) => relation.schema == *schema,
+            None => {
+                relation.schema == PG_CATALOG
+                    || self
+                        .catalog
+                        .namespace_of(&name)
+                        .map_or_else(|| self.is_visible(relation), |first| first == relation.schema)
+            }
+        };
+        let is_named = |relation: &&RelationRow| relation.name == name.name && is_in(relation);
+        if let Some(relation) = built_in().iter().chain(self.relations()).find(is_named) {
+            return Ok(relation.oid);
+        }
+        Ok(match self.catalog.relation(text)? {
+            Relation::Table(table) => table.id.0,
+            Relation::Chunk(_, chunk) => chunk.oid,
+        })
+    }
+
+    /// The relation's name, with its schema unless the name alone finds it.
+    fn relation_name(&self, oid: u32) -> Option<String> {
+        let Some(relation) = self.relation(oid) else {
+            let Ok(Relation::Chunk(table, chunk)) = self.catalog.relation(&oid.to_string()) else { return None };
+            return table.hypertable().map(|hypertable| qualified_chunk_name(hypertable, chunk.id));
+        };
+        let name = quoted(&relation.name);
+        Some(if self.is_visible(relation) { name } else { format!("{}.{name}", quoted(&relation.schema)) })
+    }
+}
+
+impl Objects for StatementObjects {
+    fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
+        let name = name.trim();
+        if name == "-" {
+            return Ok(0);
+        }
+        if let Ok(oid) = name.parse() {
+            return Ok(oid);
+        }
+        match catalog_type {
+            CatalogType::Regclass => self.relation_oid(name),
+            CatalogType::Regtype => type_by_name(name).or_else(|error| enums::oid_of(&self.catalog, name).ok_or(error)),
+            CatalogType::Regproc | CatalogType::Regprocedure => {
+                function_oid(name).or_else(|error| match error.sqlstate.as_str() {
+                    AMBIGUOUS_FUNCTION => Err(error),
+                    _ => self.catalog.routine_of_text(name).map(|callee| callee.oid),
+                })
+            }
+            CatalogType::Regnamespace => {
+                let missing = || SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"));
+                let name = Name::parse(name)?.name;
+                let all = schemas(&self.catalog);
+                all.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid).ok_or_else(missing)
+            }
+            CatalogType::Regrole => role_id(&self.catalog.view, &Name::parse(name)?.name).map(|role| role.0),
+            other => Err(SqlError::unsupported(format!("names of type {} are not supported", other.name()))),
+        }
+    }
+
+    fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
+        Ok(match catalog_type {
+            CatalogType::Regclass => self.relation_name(oid),
+            CatalogType::Regtype => type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)),
+            CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
+                .map(shown_function)
+                .or_else(|| code::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
+            CatalogType::Regnamespace => {
+                schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
+            }
+            CatalogType::Regrole => role_name(&self.catalog.view, RoleId(oid)).map(|name| quoted(&name)),
+            _ => None,
+        })
+    }
+}
+
+/// Quotes a name where SQL requires it.
+fn quoted(name: &str) -> String {
+    meridian_hyperfunctions::quote_identifier(name)
+}
+
+/// The OID of the function with this name; fails if there are several.
+fn function_oid(text: &str) -> Result<u32, SqlError> {
+    let name = Name::parse(text)?.name;
+    let mut named = functions().iter().filter(|function| function.name == name);
+    match (named.next(), named.next()) {
+        (Some(function), None) => Ok(function.oid),
+        (Some(_), Some(_)) => {
+            Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("more than one function named \"{text}\"")))
+        }
+        _ => Err(SqlError::new(UNDEFINED_FUNCTION, format!("function \"{text}\" does not exist"))),
+    }
+}
+
+pub(super) fn function_by_oid(oid: u32) -> Option<&'static FunctionRow> {
+    functions().binary_search_by_key(&oid, |function| function.oid).ok().and_then(|index| functions().get(index))
+}
+
+/// The function's name, with its schema if several functions share the name.
+fn shown_function(function: &FunctionRow) -> String {
+    let is_alone = functions().iter().filter(|other| other.name == function.name).count() == 1;
+    let schema = SCHEMAS.iter().find(|(oid, _)| *oid == function.schema).map_or(PG_CATALOG, |(_, name)| name);
+    if is_alone { function.name.to_owned() } else { format!("{schema}.{}", quoted(function.name)) }
+}

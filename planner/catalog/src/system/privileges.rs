@@ -1,0 +1,170 @@
+//! `has_table_privilege` and similar functions.
+
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::types::identifiers::Objects;
+use meridian_proto::RoleId;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::role::{DATABASE_OID, ObjectClass, Privileges};
+use meridian_proto::sqlstate::{INVALID_CATALOG_NAME, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
+
+use super::call::Gives::Flag;
+use super::call::Parameter::{Object, Text};
+use super::call::{Arguments, Context, Function, Parameter, object, strict};
+use super::values::Value;
+use crate::actor::Actor;
+
+/// Parameters of functions about one object. The role may be omitted.
+const OF_OBJECT: &[Parameter] = &[Object, Object, Text];
+const OF_COLUMN: &[Parameter] = &[Object, Object, Object, Text];
+
+type Check = fn(&Context, &Arguments) -> Result<Value, SqlError>;
+
+const fn privilege(name: &'static str, run: Check) -> Function {
+    strict(name, OF_OBJECT, 2, Flag, run)
+}
+
+pub(super) static PRIVILEGES: &[Function] = &[
+    privilege("has_table_privilege", |context, arguments| on_relation(context, arguments, TABLE)),
+    privilege("has_any_column_privilege", |context, arguments| on_relation(context, arguments, COLUMN)),
+    privilege("has_sequence_privilege", |context, arguments| {
+        on_relation(context, arguments, &["USAGE", "SELECT", "UPDATE"])
+    }),
+    strict("has_column_privilege", OF_COLUMN, 3, Flag, on_column),
+    privilege("has_schema_privilege", on_schema),
+    privilege("has_database_privilege", on_database),
+    privilege("has_function_privilege", on_function),
+    privilege("has_language_privilege", |_, arguments| always(arguments, &["USAGE"])),
+    privilege("has_tablespace_privilege", |_, arguments| always(arguments, &["CREATE"])),
+    privilege("has_type_privilege", |context, arguments| {
+        asked(arguments, &["USAGE"])?;
+        let found = object(context, arguments, object_place(arguments), CatalogType::Regtype)?;
+        let name = found.map(|oid| context.objects.name(CatalogType::Regtype, oid)).transpose()?;
+        Ok(name.flatten().map(|_| true).into())
+    }),
+    privilege("pg_has_role", has_role),
+];
+
+const TABLE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "REFERENCES", "TRIGGER"];
+const COLUMN: &[&str] = &["SELECT", "INSERT", "UPDATE", "REFERENCES"];
+
+/// The last argument lists privileges, any of which is enough, each with or without the right to grant it.
+fn asked(arguments: &Arguments, known: &[&str]) -> Result<Vec<(String, bool)>, SqlError> {
+    let asked = arguments.text(arguments.len() - 1).unwrap_or_default();
+    let one = |privilege: &str| {
+        let upper = privilege.trim().to_ascii_uppercase();
+        let name = upper.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
+        let unknown =
+            || SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{}\"", privilege.trim()));
+        let known = known.contains(&name).then(|| (name.to_owned(), name.len() < upper.len()));
+        known.ok_or_else(unknown)
+    };
+    asked.split(',').map(one).collect()
+}
+
+/// Index of the object's argument, which follows the optional role.
+fn object_place(arguments: &Arguments) -> usize {
+    arguments.len() - 2
+}
+
+/// The role that is asked about: the first of `count` arguments, or the current one.
+fn actor(context: &Context, arguments: &Arguments, count: usize) -> Result<Actor, SqlError> {
+    let catalog = &context.objects.catalog;
+    if arguments.len() < count {
+        return Ok(Actor::clone(&catalog.actor));
+    }
+    let oid = object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
+    let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
+    let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
+    role.map(|role| Actor::of_role(&catalog.view, &role)).ok_or_else(missing)
+}
+
+fn always(arguments: &Arguments, known: &[&str]) -> Result<Value, SqlError> {
+    asked(arguments, known).map(|_| true.into())
+}
+
+fn holds(context: &Context, actor: &Actor, oid: u32, class: ObjectClass, asked: &[(String, bool)]) -> bool {
+    let (held, grantable) = actor.privileges(&context.objects.catalog.view.access(oid), class);
+    asked.iter().any(|(name, is_grant)| {
+        let wanted = Privileges::named(name).unwrap_or_default();
+        if *is_grant { grantable.has(wanted) } else { held.has(wanted) }
+    })
+}
+
+fn on_function(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let (asked, actor) = (asked(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
+    // Everybody may call the built-in functions.
+    let found = object(context, arguments, object_place(arguments), CatalogType::Regprocedure).ok().flatten();
+    let own = found.filter(|oid| context.objects.catalog.view.objects().any(|object| object.oid == *oid));
+    Ok(own.is_none_or(|oid| holds(context, &actor, oid, ObjectClass::Routine, &asked)).into())
+}
+
+fn on_relation(context: &Context, arguments: &Arguments, known: &[&str]) -> Result<Value, SqlError> {
+    let asked = asked(arguments, known)?;
+    let actor = actor(context, arguments, 3)?;
+    let found = object(context, arguments, object_place(arguments), CatalogType::Regclass)?;
+    // NULL for an OID without an object.
+    let Some(oid) = found.filter(|oid| context.objects.relation(*oid).is_some()) else { return Ok(Value::Null) };
+    Ok(on_object(context, &actor, oid, &asked).into())
+}
+
+fn on_object(context: &Context, actor: &Actor, oid: u32, asked: &[(String, bool)]) -> bool {
+    let catalog = &context.objects.catalog;
+    // Everybody may read the catalogs.
+    if oid < meridian_proto::FIRST_OID {
+        return actor.is_superuser || asked.iter().any(|(name, is_grant)| name == "SELECT" && !is_grant);
+    }
+    let mut objects = catalog.objects().into_iter();
+    let is_sequence = objects.any(|object| object.oid == oid && matches!(object.kind, ObjectKind::Sequence(_)));
+    holds(context, actor, oid, if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation }, asked)
+}
+
+fn on_column(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let asked = asked(arguments, COLUMN)?;
+    let actor = actor(context, arguments, 4)?;
+    let place = arguments.len() - 3;
+    let oid = object(context, arguments, place, CatalogType::Regclass)?;
+    let Some(relation) = oid.and_then(|oid| context.objects.relation(oid)) else { return Ok(Value::Null) };
+    let is_there = match (arguments.text(place + 1), arguments.number(place + 1)) {
+        (Some(name), _) if relation.columns.iter().any(|column| column.name == name) => true,
+        (Some(name), _) => {
+            let message = format!("column \"{name}\" of relation \"{}\" does not exist", relation.name);
+            return Err(SqlError::new(UNDEFINED_COLUMN, message));
+        }
+        (None, number) => relation.columns.iter().any(|column| Some(i64::from(column.number)) == number),
+    };
+    Ok(is_there.then(|| on_object(context, &actor, relation.oid, &asked)).into())
+}
+
+fn on_schema(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let asked = asked(arguments, &["CREATE", "USAGE"])?;
+    let actor = actor(context, arguments, 3)?;
+    let found = object(context, arguments, object_place(arguments), CatalogType::Regnamespace)?;
+    let name = found.map(|oid| context.objects.name(CatalogType::Regnamespace, oid)).transpose()?;
+    let Some(oid) = found.filter(|_| name.flatten().is_some()) else { return Ok(Value::Null) };
+    let is_catalog = oid < meridian_proto::FIRST_OID && oid != meridian_proto::role::PUBLIC_SCHEMA_OID;
+    let reads = is_catalog && asked.iter().any(|(name, is_grant)| name == "USAGE" && !is_grant);
+    Ok((reads || holds(context, &actor, oid, ObjectClass::Schema, &asked)).into())
+}
+
+fn on_database(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let asked = asked(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
+    let actor = actor(context, arguments, 3)?;
+    match arguments.text(object_place(arguments)) {
+        Some(name) if name != context.environment.database => {
+            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
+        }
+        _ => Ok(holds(context, &actor, DATABASE_OID, ObjectClass::Database, &asked).into()),
+    }
+}
+
+fn has_role(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let asked = asked(arguments, &["MEMBER", "USAGE"])?;
+    let actor = actor(context, arguments, 3)?;
+    let Some(role) = object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
+        return Ok(Value::Null);
+    };
+    let role = RoleId(role);
+    let has = |(name, _): &(String, bool)| if name == "USAGE" { actor.acts_as(role) } else { actor.is_member(role) };
+    Ok(asked.iter().any(has).into())
+}

@@ -1,0 +1,323 @@
+//! All relations that a client can name, with their columns, for `pg_attribute` and `information_schema.columns`: the
+//! statement's tables, indexes, views and sequences, the catalogs themselves, and TimescaleDB's views.
+//!
+//! Chunks are left out. They are not tables here, and thousands of them would hide the others.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::datatypes::Field;
+use meridian_planner_logical::plan::Relations;
+use meridian_planner_syntax::statements::table_options;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass};
+use meridian_proto::schema::Column;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{RoleId, SqlType, TableId};
+
+use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
+use crate::actor::{access_list, role_name};
+use crate::relation::INTERNAL;
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::timescale::cluster_views::{CLUSTER_VIEWS, MERIDIAN_INFORMATION, TIMESCALEDB_EXPERIMENTAL};
+use crate::timescale::information::{INFORMATION_VIEWS, TIMESCALEDB_INFORMATION};
+
+/// Schemas with their OIDs. For PostgreSQL's own schemas these are PostgreSQL's OIDs.
+pub(super) const SCHEMAS: [(u32, &str); 7] = [
+    (11, PG_CATALOG),
+    (2200, PUBLIC),
+    (13_207, INFORMATION_SCHEMA),
+    (15_801, INTERNAL),
+    (15_802, TIMESCALEDB_INFORMATION),
+    (15_811, TIMESCALEDB_EXPERIMENTAL),
+    (15_812, MERIDIAN_INFORMATION),
+];
+
+/// OID of the first view in `timescaledb_information`.
+const INFORMATION_VIEW_OID: u32 = 15_901;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RelationKind {
+    Table,
+    View,
+    Index,
+    Sequence,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct RelationRow {
+    pub oid: u32,
+    pub schema: String,
+    pub schema_oid: u32,
+    pub name: String,
+    pub kind: RelationKind,
+    pub columns: Vec<ColumnRow>,
+    pub owner: RoleId,
+    pub owner_name: String,
+    /// Privileges as `aclitem`s; `None` if nobody has changed them.
+    pub access: Option<Vec<String>>,
+    /// Of a table: whether it has indexes, and how many CHECK constraints.
+    pub has_indexes: bool,
+    pub checks: usize,
+    /// The WITH options of a hypertable.
+    pub options: Option<Vec<String>>,
+    /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
+    /// foreign keys only where there are triggers.
+    pub has_triggers: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct ColumnRow {
+    /// Number of the column, counted from 1.
+    pub number: i16,
+    pub name: String,
+    pub type_oid: u32,
+    /// PostgreSQL's type modifier, -1 for none.
+    pub typmod: i32,
+    pub not_null: bool,
+    /// Its DEFAULT, or what a generated column is made of.
+    pub default: Option<String>,
+    pub generated: Option<GeneratedKind>,
+}
+
+impl RelationKind {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Table => "table",
+            Self::View => "view",
+            Self::Index => "index",
+            Self::Sequence => "sequence",
+        }
+    }
+}
+
+impl RelationRow {
+    /// Whether the relation is a table that a user created.
+    pub(super) fn is_table(&self) -> bool {
+        self.kind == RelationKind::Table && ![PG_CATALOG, INFORMATION_SCHEMA].contains(&self.schema.as_str())
+    }
+
+    pub(super) fn is_view(&self) -> bool {
+        self.kind == RelationKind::View
+    }
+
+    /// Whether `information_schema.tables` lists the relation.
+    pub(super) fn has_rows(&self) -> bool {
+        matches!(self.kind, RelationKind::Table | RelationKind::View)
+    }
+
+    fn new(oid: u32, schema: (u32, &str), name: &str, kind: RelationKind, columns: Vec<ColumnRow>) -> Self {
+        let (schema_oid, schema) = (schema.0, schema.1.to_owned());
+        Self {
+            oid,
+            schema,
+            schema_oid,
+            name: name.to_owned(),
+            kind,
+            columns,
+            owner: BOOTSTRAP,
+            owner_name: BOOTSTRAP_NAME.to_owned(),
+            access: None,
+            has_indexes: false,
+            checks: 0,
+            options: None,
+            has_triggers: false,
+        }
+    }
+}
+
+/// The OID of a schema that every cluster has.
+pub(super) fn schema_oid(name: &str) -> Option<u32> {
+    SCHEMAS.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid)
+}
+
+/// All schemas, users' own included.
+pub(super) fn schemas(catalog: &StatementCatalog) -> Vec<(u32, String)> {
+    let own = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::Schema));
+    let built_in = SCHEMAS.iter().map(|(oid, name)| (*oid, (*name).to_owned()));
+    let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((workspace_of(name)?, name.clone())));
+    built_in.chain(temporary).chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
+}
+
+/// Relations that are the same in every cluster.
+pub(super) fn built_in() -> &'static [RelationRow] {
+    static BUILT_IN: LazyLock<Vec<RelationRow>> =
+        LazyLock::new(|| definitions().iter().map(RelationRow::of_definition).collect());
+    &BUILT_IN
+}
+
+/// Relations that depend on the statement's catalog.
+pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
+    let schemas = schemas(catalog);
+    let schema_of = |name: &str| schemas.iter().find(|(_, known)| known == name).map_or(0, |(oid, _)| *oid);
+    let mut relations = Vec::new();
+    let tables = catalog.tables();
+    let referenced: Vec<_> = tables.iter().flat_map(|table| references(table)).collect();
+    let shows_options = catalog.settings().is_on("meridian.show_table_options");
+    for table in tables {
+        let schema = (schema_of(&table.namespace), table.namespace.as_str());
+        let mut row = RelationRow::of_table(&table, schema).owned(catalog);
+        if shows_options {
+            row.options = table_options::shown(&table);
+        }
+        if catalog.searches(crate::statement_catalog::PUBLIC) {
+            let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
+            defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
+        }
+        row.has_triggers =
+            catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
+        let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));
+        for index in indexes {
+            let index = RelationRow::of_index(&table, index, schema);
+            relations.push(RelationRow { owner: row.owner, owner_name: row.owner_name.clone(), ..index });
+        }
+        relations.push(row);
+    }
+    let objects = catalog.objects();
+    relations.extend(objects.iter().filter_map(|object| {
+        let schema = (schema_of(&object.namespace), object.namespace.as_str());
+        let aggregate = catalog.aggregate_of(object).filter(|_| shows_options);
+        let row = RelationRow::of_object(object, schema)?.owned(catalog);
+        Some(RelationRow { options: aggregate.map(|of| of.options()), ..row })
+    }));
+    let views = (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_INFORMATION, view));
+    for (oid, namespace, view) in views.chain(CLUSTER_VIEWS.map(|view| (view.oid, view.schema, view.name))) {
+        let Some(provider) = catalog.find(Some(namespace), view) else { continue };
+        let columns = numbered(provider.schema().fields().iter().map(|field| ColumnRow::of_field(field)));
+        let schema = (schema_of(namespace), namespace);
+        relations.push(RelationRow::new(oid, schema, view, RelationKind::View, columns));
+    }
+    relations
+}
+
+/// The tables that a table's foreign keys point to.
+fn references(table: &Table) -> impl Iterator<Item = TableId> {
+    table.constraints.iter().filter_map(Constraint::foreign).map(|of| of.table)
+}
+
+/// Whether a constraint is, or has, an index, which PostgreSQL lists as a relation.
+pub(super) fn is_index(constraint: &Constraint) -> bool {
+    matches!(constraint.kind, ConstraintKind::Key(_) | ConstraintKind::Index(_))
+}
+
+impl RelationRow {
+    fn of_table(table: &Arc<Table>, schema: (u32, &str)) -> Self {
+        let columns = table.schema.columns.iter().map(|column| ColumnRow::of_column(table, column));
+        let is_check = |constraint: &&Constraint| matches!(constraint.kind, ConstraintKind::Check(_));
+        Self {
+            has_indexes: table.constraints.iter().any(is_index),
+            checks: table.constraints.iter().filter(is_check).count(),
+            ..Self::new(table.id.0, schema, &table.name, RelationKind::Table, numbered(columns))
+        }
+    }
+
+    /// The row with the owner and the privileges that the catalog has.
+    fn owned(self, catalog: &StatementCatalog) -> Self {
+        let class = if self.kind == RelationKind::Sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
+        let is_new = catalog.overlay.created.contains(&TableId(self.oid)) || catalog.is_new_object(self.oid);
+        let owner = if is_new { catalog.actor.role } else { catalog.view.access(self.oid).owner };
+        Self {
+            owner,
+            owner_name: role_name(&catalog.view, owner).unwrap_or_default(),
+            access: access_list(&catalog.view, self.oid, class).filter(|_| !is_new),
+            ..self
+        }
+    }
+
+    fn of_index(table: &Table, index: &Constraint, schema: (u32, &str)) -> Self {
+        let columns = index.columns.iter().filter_map(|id| table.schema.column(*id));
+        let columns = columns.map(|column| ColumnRow { default: None, ..ColumnRow::of_column(table, column) });
+        Self::new(index.oid, schema, &index.name, RelationKind::Index, numbered(columns))
+    }
+
+    /// `None` for a schema.
+    fn of_object(object: &Object, schema: (u32, &str)) -> Option<Self> {
+        let (kind, columns) = match &object.kind {
+            ObjectKind::View(view) => (RelationKind::View, numbered(ColumnRow::of_view(view))),
+            ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
+            _ => return None,
+        };
+        Some(Self::new(object.oid, schema, &object.name, kind, columns))
+    }
+
+    fn of_definition(definition: &Definition) -> Self {
+        let column = |column: &super::definitions::ColumnDefinition| ColumnRow {
+            number: 0,
+            name: column.name.to_owned(),
+            type_oid: column.column_type.oid(),
+            typmod: -1,
+            // PostgreSQL marks no column of a view as NOT NULL.
+            not_null: column.not_null && !definition.is_view,
+            default: None,
+            generated: None,
+        };
+        let schema = (schema_oid(definition.schema).unwrap_or_default(), definition.schema);
+        let kind = if definition.is_view { RelationKind::View } else { RelationKind::Table };
+        Self::new(definition.oid, schema, definition.name, kind, numbered(definition.columns.iter().map(column)))
+    }
+}
+
+/// The DEFAULT of a serial column in PostgreSQL's form, by which clients know it.
+fn shown_default(text: &str) -> String {
+    match text.strip_prefix("nextval('").and_then(|rest| rest.strip_suffix("')").or(rest.strip_suffix("'::REGCLASS)")))
+    {
+        Some(name) => format!("nextval('{name}'::regclass)"),
+        None => text.to_owned(),
+    }
+}
+
+fn numbered(columns: impl Iterator<Item = ColumnRow>) -> Vec<ColumnRow> {
+    (1..).zip(columns).map(|(number, column)| ColumnRow { number, ..column }).collect()
+}
+
+impl ColumnRow {
+    fn of_column(table: &Table, column: &Column) -> Self {
+        let generated = table.generated(column.id).cloned();
+        // An identity column has its sequence instead of a DEFAULT.
+        let default = match &generated {
+            Some(GeneratedKind::Identity { .. }) => None,
+            Some(GeneratedKind::Stored(text)) => Some(format!("({text})")),
+            None => column.default.as_deref().map(shown_default),
+        };
+        Self {
+            number: 0,
+            name: column.name.clone(),
+            type_oid: column.modifier.and_then(Modifier::enum_oid).unwrap_or_else(|| column.sql_type.oid()),
+            typmod: column
+                .modifier
+                .filter(|of| of.enum_oid().is_none())
+                .map_or_else(|| column.sql_type.typmod(), Modifier::typmod),
+            not_null: column.not_null,
+            default,
+            generated,
+        }
+    }
+
+    fn of_view(view: &View) -> impl Iterator<Item = Self> {
+        let column = |(name, sql_type): (&String, &SqlType)| Self {
+            number: 0,
+            name: name.clone(),
+            type_oid: sql_type.oid(),
+            typmod: sql_type.typmod(),
+            not_null: false,
+            default: None,
+            generated: None,
+        };
+        view.columns.iter().zip(&view.types).map(column)
+    }
+
+    fn of_field(field: &Field) -> Self {
+        let sql_type = SqlType::of_field(field).unwrap_or(SqlType::Text);
+        Self {
+            number: 0,
+            name: field.name().clone(),
+            type_oid: sql_type.oid(),
+            typmod: sql_type.typmod(),
+            not_null: false,
+            default: None,
+            generated: None,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Roles, their memberships and privileges, as the catalogs tell of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_proto::role::{Access, EVERYBODY, Membership, ObjectClass, PREDEFINED, Privileges, Role};
+use meridian_proto::{RoleId, TimeUs};
+
+use super::relations::{RelationRow, schemas};
+use super::values::{Named, Value, yes_or_no};
+use crate::actor::{role_id, role_name};
+use crate::statement_catalog::StatementCatalog;
+
+/// What PostgreSQL shows in place of a password.
+const HIDDEN: &str = "********";
+
+/// All roles, predefined ones included.
+fn all(catalog: &StatementCatalog) -> Vec<Arc<Role>> {
+    let predefined = PREDEFINED
+        .iter()
+        .map(|(id, name)| Arc::new(Role { id: *id, name: (*name).to_owned(), inherits: true, ..Role::default() }));
+    catalog.view.roles().chain(predefined).collect()
+}
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+    let roles = all(catalog);
+    Some(match relation {
+        "pg_authid" | "pg_roles" => roles.iter().map(|role| role_row(role, relation == "pg_roles")).collect(),
+        "pg_user" | "pg_shadow" => {
+            let users = roles.iter().filter(|role| role.can_login);
+            users.map(|role| user_row(role, relation == "pg_user")).collect()
+        }
+        "pg_group" => roles.iter().filter(|role| !role.can_login).map(|role| group_row(role, &roles)).collect(),
+        "pg_default_acl" => roles.iter().flat_map(|role| default_rows(catalog, role)).collect(),
+        "pg_auth_members" => {
+            roles.iter().flat_map(|role| role.member_of.iter().map(|of| member_row(role, of))).collect()
+        }
+        _ => return None,
+    })
+}
+
+/// The default privileges of a role: one row for each schema and kind of object.
+fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<Named> {
+    let (schemas, owner) = (schemas(catalog), &role.name);
+    let mut lists = BTreeMap::new();
+    for default in &role.defaults {
+        let find = |name| schemas.iter().find(|(_, known)| known == name).map(|(oid, _)| *oid);
+        let Some(schema) = default.namespace.as_ref().map_or(Some(0), find) else { continue };
+        let kind = match default.class {
+            ObjectClass::Sequence => "S",
+            ObjectClass::Schema => "n",
+            _ => "r",
+        };
+        // A list for all schemas replaces the built-in one, so it names the owner too.
+        let own = (schema == 0).then(|| format!("{owner}={}/{owner}", default.class.all().letters(Privileges::NONE)));
+        let grantee = role_name(&catalog.view, default.grant.grantee).unwrap_or_default();
+        let item = format!("{grantee}={}/{owner}", default.grant.privileges.letters(default.grant.grantable));
+        lists.entry((schema, kind)).or_insert_with(|| Vec::from_iter(own)).push(item);
+    }
+    let row = |(place, ((schema, kind), list)): (u32, ((u32, &str), Vec<String>))| {
+        vec![
+            ("oid", (role.id.0 << 12 | place).into()),
+            ("defaclrole", role.id.0.into()),
+            ("defaclnamespace", schema.into()),
+            ("defaclobjtype", kind.into()),
+            ("defaclacl", list.into()),
+        ]
+    };
+    (0..).zip(lists).map(row).collect()
+}
+
+/// The privileges of an item such as `ann=r*w/bob`, each as `grantor,grantee,privilege,is_grantable`.
+pub(super) fn explode(catalog: &StatementCatalog, item: &str) -> Option<Vec<String>> {
+    let (grantee, rest) = item.split_once('=')?;
+    let (letters, grantor) = rest.split_once('/')?;
+    let [grantor, grantee] = [grantor, grantee].map(|name| role_id(&catalog.view, name).unwrap_or(EVERYBODY).0);
+    let of_privilege = |name: &str| {
+        let (_, after) = letters.split_once(&Privileges::named(name)?.letters(Privileges::NONE))?;
+        Some(format!("{grantor},{grantee},{name},{}", after.starts_with('*')))
+    };
+    Some(Privileges(!0).names().filter_map(of_privilege).collect())
+}
+
+/// Whether the current role has any privilege on a relation. `information_schema` lists only such relations.
+pub(super) fn may_see(catalog: &StatementCatalog, relation: &RelationRow) -> bool {
+    let (held, _) = catalog.actor.privileges(&catalog.view.access(relation.oid), ObjectClass::Relation);
+    !held.is_empty() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
+}
+
+fn role_row(role: &Role, is_public: bool) -> Named {
+    let limit = role.connections_max.map_or(-1, i64::from);
+    let mut row = vec![
+        ("oid", role.id.0.into()),
+        ("rolname", role.name.as_str().into()),
+        ("rolsuper", role.is_superuser.into()),
+        ("rolinherit", role.inherits.into()),
+        ("rolcreaterole", (role.creates_roles || role.is_superuser).into()),
+        ("rolcreatedb", (role.creates_databases || role.is_superuser).into()),
+        ("rolcanlogin", role.can_login.into()),
+        ("rolreplication", role.is_superuser.into()),
+        ("rolbypassrls", role.is_superuser.into()),
+        ("rolconnlimit", limit.into()),
+        ("rolpassword", password(role, is_public)),
+        ("rolvaliduntil", until(role)),
+    ];
+    if is_public {
+        row.push(("rolconfig", settings(role)));
+    }
+    row
+}
+
+fn user_row(role: &Role, is_public: bool) -> Named {
+    vec![
+        ("usename", role.name.as_str().into()),
+        ("usesysid", role.id.0.into()),
+        ("usecreatedb", role.creates_databases.into()),
+        ("usesuper", role.is_superuser.into()),
+        ("userepl", role.is_superuser.into()),
+        ("usebypassrls", role.is_superuser.into()),
+        ("passwd", password(role, is_public)),
+        ("valuntil", until(role)),
+        ("useconfig", settings(role)),
+    ]
+}
+
+fn password(role: &Role, is_public: bool) -> Value {
+    if is_public { HIDDEN.into() } else { role.verifier.clone().into() }
+}
+
+fn until(role: &Role) -> Value {
+    role.valid_until.map_or(Value::Null, |TimeUs(us)| Value::Time(us))
+}
+
+fn settings(role: &Role) -> Value {
+    let texts: Vec<String> = role.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if texts.is_empty() { Value::Null } else { texts.into() }
+}
+
+fn group_row(group: &Role, roles: &[Arc<Role>]) -> Named {
+    let is_member = |role: &&Arc<Role>| role.member_of.iter().any(|of| of.role == group.id);
+    let members = roles.iter().filter(is_member).map(|role| i64::from(role.id.0)).collect();
+    vec![("groname", group.name.as_str().into()), ("grosysid", group.id.0.into()), ("grolist", Value::Numbers(members))]
+}
+
+fn member_row(role: &Role, of: &Membership) -> Named {
+    vec![
+        ("roleid", of.role.0.into()),
+        ("member", role.id.0.into()),
+        ("grantor", meridian_proto::role::BOOTSTRAP.0.into()),
+        ("admin_option", of.is_admin.into()),
+    ]
+}
+
+/// Rows of the views about roles in `information_schema`: the roles that the current one acts as.
+pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+    let roles = all(catalog);
+    let acting = roles.iter().filter(|role| catalog.actor.acts_as(role.id));
+    Some(match view {
+        "enabled_roles" => acting.map(|role| vec![("role_name", role.name.as_str().into())]).collect(),
+        "applicable_roles" | "administrable_role_authorizations" => {
+            let is_listed = |of: &&Membership| view == "applicable_roles" || of.is_admin;
+            let row = |role: &Role, of: &Membership| {
+                vec![
+                    ("grantee", role.name.as_str().into()),
+                    ("role_name", role_name(&catalog.view, of.role).into()),
+                    ("is_grantable", yes_or_no(of.is_admin).into()),
+                ]
+            };
+            acting.flat_map(|role| role.member_of.iter().filter(is_listed).map(|of| row(role, of))).collect()
+        }
+        _ => return None,
+    })
+}
+
+/// Grants on a relation that concern the current role: grantor, grantee, privilege, and whether it can be granted.
+pub(super) fn grants(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<(String, String, &'static str, bool)> {
+    let access = catalog.view.access(relation.oid);
+    let name = |role: RoleId| {
+        if role == EVERYBODY { "PUBLIC".to_owned() } else { role_name(&catalog.view, role).unwrap_or_default() }
+    };
+    let owner = name(access.owner);
+    let all = ObjectClass::Relation.all();
+    let own = (access.owner, all, all);
+    let others = access.grants.iter().map(|grant| (grant.grantee, grant.privileges, grant.grantable));
+    let concerns =
+        |role: RoleId| role == EVERYBODY || catalog.actor.acts_as(role) || catalog.actor.acts_as(access.owner);
+    let of_role = |(role, held, grantable): (RoleId, Privileges, Privileges)| {
+        let (grantor, grantee) = (owner.clone(), name(role));
+        held.names().map(move |privilege| {
+            let is_grantable = Privileges::named(privilege).is_some_and(|one| grantable.has(one));
+            (grantor.clone(), grantee.clone(), privilege, is_grantable)
+        })
+    };
+    std::iter::once(own).chain(others).filter(|(role, ..)| concerns(*role)).flat_map(of_role).collect()
+}
+
+/// Name of the role that owns an object.
+pub(super) fn owner_name(catalog: &StatementCatalog, object: u32) -> String {
+    let access: Arc<Access> = catalog.view.access(object);
+    role_name(&catalog.view, access.owner).unwrap_or_default()
+}

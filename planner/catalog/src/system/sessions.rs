@@ -1,0 +1,117 @@
+//! Views about the sessions of all access nodes. A role sees the details of its own sessions, `pg_monitor` of all.
+
+use arrow::array::RecordBatch;
+use datafusion::common::Result;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+use meridian_proto::role::{DATABASE_OID, MONITOR};
+use meridian_proto::table_lock::TableLock;
+use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
+
+use super::definitions::Definition;
+use super::values::{Named, Value, batch};
+use crate::statement_catalog::StatementCatalog;
+
+pub(super) const VIEWS: [&str; 4] = ["pg_locks", "pg_stat_activity", "pg_stat_database", "pg_stat_ssl"];
+
+pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
+    batch(definition, &rows(&catalog, definition.name).await.map_err(external)?)
+}
+
+async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlError> {
+    let Some(peers) = &catalog.activity.peers else { return Ok(Vec::new()) };
+    if view == "pg_locks" {
+        let mut locks = peers.locks(peers.live(), None).await?;
+        // A lock that a session has taken twice is listed once.
+        let mut seen = std::collections::HashSet::new();
+        locks.retain(|lock| seen.insert((lock.pid, lock.key, lock.is_shared)));
+        let tables = peers.all_table_locks().await?;
+        return Ok(locks.iter().map(lock_row).chain(tables.iter().filter_map(table_lock_row)).collect());
+    }
+    let sessions = peers.sessions().await?.into_iter();
+    Ok(match view {
+        "pg_stat_database" => vec![vec![
+            ("datid", DATABASE_OID.into()),
+            ("datname", catalog.database.as_str().into()),
+            ("numbackends", i32::try_from(sessions.len()).ok().into()),
+        ]],
+        "pg_stat_ssl" => sessions.filter(|session| is_visible(catalog, session)).map(encryption_row).collect(),
+        _ => sessions.map(|session| activity_row(catalog, session)).collect(),
+    })
+}
+
+fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {
+    let role = catalog.view.role_by_name(&session.user);
+    catalog.actor.acts_as(MONITOR) || role.is_some_and(|role| catalog.actor.acts_as(role.id))
+}
+
+fn activity_row(catalog: &StatementCatalog, session: SessionActivity) -> Named {
+    let mut row = vec![
+        ("datid", DATABASE_OID.into()),
+        ("datname", catalog.database.as_str().into()),
+        ("pid", session.pid.into()),
+        ("usesysid", catalog.view.role_by_name(&session.user).map(|role| role.id.0).into()),
+        ("usename", session.user.as_str().into()),
+        ("application_name", session.application.as_str().into()),
+    ];
+    if !is_visible(catalog, &session) {
+        row.push(("query", "<insufficient privilege>".into()));
+        return row;
+    }
+    row.extend([
+        ("client_addr", session.client_address.into()),
+        ("client_port", session.client_port.into()),
+        ("backend_start", Value::Time(session.connected_us)),
+        ("xact_start", session.transaction_us.map(Value::Time).into()),
+        ("query_start", session.query_us.map(Value::Time).into()),
+        ("state_change", session.changed_us.map(Value::Time).into()),
+        ("state", session.state.into()),
+        ("query", session.query.into()),
+        ("backend_type", "client backend".into()),
+    ]);
+    row
+}
+
+fn encryption_row(session: SessionActivity) -> Named {
+    let mut row = vec![("pid", session.pid.into()), ("ssl", session.encryption.is_some().into())];
+    if let Some(encryption) = session.encryption {
+        row.extend([
+            ("bits", if encryption.cipher.contains("AES_128") { 128 } else { 256 }.into()),
+            ("version", encryption.version.into()),
+            ("cipher", encryption.cipher.into()),
+            ("client_dn", encryption.client_name.map(|name| format!("/CN={name}")).into()),
+        ]);
+    }
+    row
+}
+
+fn lock_row(lock: &AdvisoryLock) -> Named {
+    let (key, is_granted) = (lock.key.unwrap_or_default(), lock.state() == AdvisoryState::Granted);
+    vec![
+        ("locktype", "advisory".into()),
+        ("database", DATABASE_OID.into()),
+        ("classid", ((key.number >> 32) & 0xffff_ffff).into()),
+        ("objid", (key.number & 0xffff_ffff).into()),
+        ("objsubid", if key.is_pair { 2 } else { 1 }.into()),
+        ("pid", lock.pid.into()),
+        ("mode", if lock.is_shared { "ShareLock" } else { "ExclusiveLock" }.into()),
+        ("granted", is_granted.into()),
+        ("fastpath", false.into()),
+        ("waitstart", (!is_granted).then_some(Value::Time(lock.asked_us)).into()),
+    ]
+}
+
+fn table_lock_row(listed: &ListedTableLock) -> Option<Named> {
+    let lock = TableLock::try_from(listed.lock?).ok()?;
+    let mode: String = lock.mode.words().iter().map(|word| word[..1].to_uppercase() + &word[1..]).collect();
+    Some(vec![
+        ("locktype", "relation".into()),
+        ("database", DATABASE_OID.into()),
+        ("relation", lock.table.0.into()),
+        ("pid", lock.pid.into()),
+        ("mode", (mode + "Lock").into()),
+        ("granted", listed.is_granted.into()),
+        ("fastpath", (!lock.mode.is_strong()).into()),
+        ("waitstart", (!listed.is_granted).then_some(Value::Time(listed.asked_us)).into()),
+    ])
+}

@@ -1,0 +1,122 @@
+//! Types by OID: the names that `format_type` returns.
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::unknown_type;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::types::sql_type;
+use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
+
+use super::fixed::{TypeRow, types};
+
+/// The row of a type in `pg_type`.
+pub(super) fn type_row(oid: u32) -> Option<&'static TypeRow> {
+    types().binary_search_by_key(&oid, |row| row.oid).ok().and_then(|index| types().get(index))
+}
+
+/// The name that `format_type` returns. It includes the length or precision in `typmod`, if that is given. `None` if
+/// there is no such type.
+pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
+    let row = type_row(oid)?;
+    if row.is_array() {
+        return type_name(row.element, typmod).map(|element| format!("{element}[]"));
+    }
+    let limits = typmod.filter(|typmod| *typmod >= 0);
+    let length = limits.and_then(|typmod| u32::try_from(typmod - LENGTH_HEADER).ok());
+    let base = match row.name {
+        "bool" => SqlType::Bool,
+        "int2" => SqlType::Int2,
+        "int4" => SqlType::Int4,
+        "int8" => SqlType::Int8,
+        "float4" => SqlType::Float4,
+        "float8" => SqlType::Float8,
+        "numeric" => SqlType::Numeric(limits.map(numeric_limits)),
+        "varchar" => SqlType::Varchar(length),
+        "bpchar" => match length {
+            Some(length) => SqlType::Char(length),
+            // Plain `character` would mean a length of 1.
+            None if typmod.is_some() => return Some("bpchar".to_owned()),
+            None => return Some("character".to_owned()),
+        },
+        "time" => SqlType::Time,
+        "timestamp" => SqlType::Timestamp,
+        "timestamptz" => SqlType::Timestamptz,
+        "interval" => SqlType::Interval,
+        "char" => return Some(CatalogType::Char.name().to_owned()),
+        name => return Some(quote_identifier(name)),
+    };
+    let modifier = limits.and_then(|typmod| Modifier::of_typmod(&base, typmod));
+    Some(modifier.map_or_else(|| base.to_string(), |modifier| modifier.type_name(&base)))
+}
+
+/// Number that PostgreSQL adds to a length in a type modifier.
+const LENGTH_HEADER: i32 = 4;
+
+/// Precision and scale in the type modifier of a numeric.
+pub(super) fn numeric_limits(typmod: i32) -> (u8, i8) {
+    let packed = typmod - LENGTH_HEADER;
+    ((packed >> 16) as u8, (packed & 0xff) as i8)
+}
+
+/// The OID of a type by any of its names.
+///
+/// # Errors
+/// 42704 if there is no such type.
+pub(super) fn type_by_name(name: &str) -> Result<u32, SqlError> {
+    let short = name.trim().strip_prefix("pg_catalog.").unwrap_or(name.trim()).trim_matches('"');
+    if let Some(row) = types().iter().find(|row| row.name == short && row.name != "char") {
+        return Ok(row.oid);
+    }
+    let missing = || unknown_type(name);
+    let expr = parse_expression(&format!("CAST(NULL AS {name})")).map_err(|_| missing())?;
+    let datafusion::sql::sqlparser::ast::Expr::Cast { data_type, .. } = expr else { return Err(missing()) };
+    match CatalogType::of_cast(&data_type) {
+        Some(catalog_type) => Ok(catalog_type.oid()),
+        None => sql_type(&data_type).map(|sql_type| sql_type.oid()).map_err(|_| missing()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn types_are_named_as_format_type_names_them() {
+        let check = |oid: u32, typmod: Option<i32>, name: &str| {
+            assert_eq!(type_name(oid, typmod).as_deref(), Some(name), "{oid} {typmod:?}");
+        };
+        check(23, None, "integer");
+        check(1700, Some(655_366), "numeric(10,2)");
+        check(1700, Some(-1), "numeric");
+        check(1043, Some(14), "character varying(10)");
+        check(1042, Some(7), "character(3)");
+        check(1042, Some(-1), "bpchar");
+        check(1184, Some(3), "timestamp(3) with time zone");
+        check(1007, Some(-1), "integer[]");
+        check(18, None, "\"char\"");
+        check(2205, None, "regclass");
+        check(22, None, "int2vector");
+        check(2276, None, "\"any\"");
+        assert_eq!(type_name(1, None), None);
+    }
+
+    #[test]
+    fn types_are_found_by_all_their_names() {
+        for (name, oid) in [
+            ("int4", 23),
+            ("integer", 23),
+            ("pg_catalog.int4", 23),
+            ("timestamp with time zone", 1184),
+            ("_int4", 1007),
+            ("text[]", 1009),
+            ("varchar(10)", 1043),
+            ("\"char\"", 18),
+            ("oid", 26),
+        ] {
+            assert_eq!(type_by_name(name), Ok(oid), "{name}");
+        }
+        assert_eq!(type_by_name("no such").unwrap_err().sqlstate, "42704");
+    }
+}

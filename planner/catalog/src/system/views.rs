@@ -1,0 +1,131 @@
+//! Rows of the views in `pg_catalog`.
+
+use chrono::Utc;
+use meridian_planner_base::activity::{Kept, KeptKind};
+use meridian_planner_base::settings::listing::Listed;
+use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::zone::{Database, Zone};
+
+use super::constants::{EXTENSION, EXTENSION_VERSION};
+use super::relations::{RelationKind, RelationRow, built_in, of_statement};
+use super::values::{Named, Value};
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+    let all = || built_in().iter().cloned().chain(of_statement(catalog));
+    let is_table = |relation: &RelationRow| relation.kind == RelationKind::Table;
+    Some(match view {
+        "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
+        "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
+        "pg_timezone_names" => Database::get().zones().map(time_zone).collect(),
+        "pg_stat_all_tables" | "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
+        "pg_stat_user_tables" | "pg_statio_user_tables" => {
+            of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
+        }
+        "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
+        "pg_prepared_statements" | "pg_cursors" => {
+            catalog.activity.kept_by(&catalog.settings).iter().filter_map(|kept| kept_row(kept, view)).collect()
+        }
+        "pg_available_extensions" => vec![vec![
+            ("name", EXTENSION.into()),
+            ("default_version", EXTENSION_VERSION.into()),
+            ("installed_version", EXTENSION_VERSION.into()),
+        ]],
+        _ => return None,
+    })
+}
+
+fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> Named {
+    let mut row = described(view, "view");
+    row.push(("definition", view_query(catalog, view.oid).into()));
+    row
+}
+
+/// The query of a view that a user made.
+pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    let objects = catalog.objects();
+    let ObjectKind::View(view) = &objects.iter().find(|object| object.oid == oid)?.kind else { return None };
+    // The stored text leaves out `public`, which a reader without it on the search path needs.
+    let mut qualify = |name: &Name| {
+        let in_public = Name { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
+        let is_hidden = name.schema.is_none() && !catalog.searches(PUBLIC);
+        let is_needed = is_hidden && (catalog.resolve(&in_public).is_some() || catalog.object(&in_public).is_some());
+        is_needed.then(|| format!("{PUBLIC}.{}", meridian_hyperfunctions::quote_identifier(&name.name)))
+    };
+    Some(format!(" {};", map_relations(&view.query, &mut qualify).ok()?))
+}
+
+/// `kind` begins the names of the columns.
+fn described(relation: &RelationRow, kind: &str) -> Named {
+    let [name, owner] = if kind == "table" { ["tablename", "tableowner"] } else { ["viewname", "viewowner"] };
+    let mut row = vec![
+        ("schemaname", relation.schema.as_str().into()),
+        (name, relation.name.as_str().into()),
+        (owner, relation.owner_name.as_str().into()),
+    ];
+    if kind == "table" {
+        row.push(("hasindexes", relation.has_indexes.into()));
+    }
+    row
+}
+
+/// A row of a statistics view. It has no figures, since only data nodes count.
+fn counted(table: &RelationRow) -> Named {
+    vec![
+        ("relid", table.oid.into()),
+        ("schemaname", table.schema.as_str().into()),
+        ("relname", table.name.as_str().into()),
+    ]
+}
+
+fn kept_row(kept: &Kept, view: &str) -> Option<Named> {
+    let mut row: Named = match (&kept.kind, view) {
+        (KeptKind::Statement { types, is_from_sql }, "pg_prepared_statements") => vec![
+            ("prepare_time", Value::Time(kept.created_us)),
+            ("parameter_types", Value::Numbers(types.iter().copied().map(i64::from).collect())),
+            ("from_sql", (*is_from_sql).into()),
+        ],
+        (KeptKind::Cursor { holds, scrolls }, "pg_cursors") => vec![
+            ("creation_time", Value::Time(kept.created_us)),
+            ("is_holdable", (*holds).into()),
+            ("is_binary", false.into()),
+            ("is_scrollable", (*scrolls).into()),
+        ],
+        _ => return None,
+    };
+    row.extend([("name", kept.name.as_str().into()), ("statement", kept.query.as_str().into())]);
+    Some(row)
+}
+
+fn time_zone((name, zone): (&str, Zone)) -> Named {
+    let now_s = Utc::now().timestamp();
+    vec![
+        ("name", name.into()),
+        ("abbrev", zone.abbreviation_at(now_s).into()),
+        ("utc_offset", Value::Seconds(zone.offset_s_at(now_s))),
+        ("is_dst", zone.is_summer_time_at(now_s).into()),
+    ]
+}
+
+fn setting(setting: Listed) -> Named {
+    let limits = setting.limits.map(|(min, max)| (Value::Text(min), Value::Text(max)));
+    let (min, max) = limits.unwrap_or((Value::Null, Value::Null));
+    vec![
+        ("name", setting.name.into()),
+        ("setting", setting.value.into()),
+        ("unit", setting.unit.into()),
+        ("category", "Meridian".into()),
+        ("short_desc", setting.about.into()),
+        ("context", setting.context.into()),
+        ("vartype", setting.kind.into()),
+        ("source", setting.source.into()),
+        ("min_val", min),
+        ("max_val", max),
+        ("enumvals", setting.words.map(|words| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>()).into()),
+        ("boot_val", setting.default.into()),
+        ("reset_val", setting.at_start.into()),
+        ("pending_restart", false.into()),
+    ]
+}

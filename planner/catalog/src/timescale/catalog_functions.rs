@@ -1,0 +1,267 @@
+//! TimescaleDB's functions that change the catalog: policies, jobs, the width of chunks. They are asynchronous
+//! functions, and may occur anywhere in a plan. Outside of a transaction block a change takes effect at once; inside
+//! one it is part of the commit.
+
+mod actions;
+mod ages;
+mod arguments;
+mod data_nodes;
+mod dimensions;
+mod policies;
+mod jobs;
+mod policy_sets;
+mod chunk_lists;
+mod views;
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, FieldRef};
+use async_trait::async_trait;
+use datafusion::common::{Result, internal_err};
+use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+};
+use datafusion::scalar::ScalarValue;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+use meridian_planner_base::outcome::record_field;
+use meridian_planner_logical::set_function::SetFunction;
+use meridian_planner_syntax::calls::hidden_name;
+use meridian_proto::SqlType;
+use meridian_proto::command::{Command, Reply};
+
+pub(crate) use self::data_nodes::node_row;
+pub(crate) use self::jobs::alter_job;
+use self::policies::Policy;
+pub use self::policies::{call_of, refresh_of_job};
+pub(crate) use self::views::{JobView, job_errors, job_stats, jobs_view, policy_columns, policy_rows};
+use crate::statement_catalog::StatementCatalog;
+
+/// One call of a function.
+pub(crate) struct Call {
+    pub name: &'static str,
+    pub catalog: StatementCatalog,
+    pub environment: Arc<Environment>,
+    /// Arguments that were not read yet.
+    pub values: std::vec::IntoIter<ScalarValue>,
+}
+
+type Answer = Result<ScalarValue, SqlError>;
+
+struct Function {
+    name: &'static str,
+    is_procedure: bool,
+    returns: Returns,
+    run: fn(Call) -> BoxFuture<'static, Answer>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Returns {
+    Int4,
+    Int8,
+    Bool,
+    Void,
+    /// A record, as text.
+    Record,
+    /// The rows of a set or the fields of a record, as an array of texts.
+    List,
+}
+
+const fn function(name: &'static str, returns: Returns, run: fn(Call) -> BoxFuture<'static, Answer>) -> Function {
+    Function { name, is_procedure: false, returns, run }
+}
+
+const fn procedure(name: &'static str, run: fn(Call) -> BoxFuture<'static, Answer>) -> Function {
+    Function { name, is_procedure: true, returns: Returns::Void, run }
+}
+
+const FUNCTIONS: &[Function] = &[
+    function("set_chunk_time_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
+    function("set_partitioning_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
+    function("set_integer_now_func", Returns::Void, |call| dimensions::set_integer_now(call).boxed()),
+    function("attach_tablespace", Returns::Void, |call| dimensions::attach_tablespace(call).boxed()),
+    function("detach_tablespace", Returns::Int4, |call| dimensions::detach_tablespace(call).boxed()),
+    function("detach_tablespaces", Returns::Int4, |call| dimensions::detach_tablespaces(call).boxed()),
+    function("reorder_chunk", Returns::Void, |call| dimensions::reorder_chunk(call).boxed()),
+    function("move_chunk", Returns::Void, |call| dimensions::move_to_tablespace(call).boxed()),
+    function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
+    function("add_continuous_aggregate_policy", Returns::Int4, |call| policies::add_refresh(call).boxed()),
+    function("remove_continuous_aggregate_policy", Returns::Void, |call| {
+        policies::remove(Policy::Refresh, call).boxed()
+    }),
+    function("add_reorder_policy", Returns::Int4, |call| policies::add_reorder(call).boxed()),
+    function("remove_reorder_policy", Returns::Void, |call| policies::remove(Policy::Reorder, call).boxed()),
+    procedure("policy_reorder", |call| policies::run_call(Policy::Reorder, call).boxed()),
+    function("add_retention_policy", Returns::Int4, |call| policies::add(Policy::Retention, call).boxed()),
+    function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
+    function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
+    function("remove_compression_policy", Returns::Bool, |call| policies::remove(Policy::Compression, call).boxed()),
+    function("add_policies", Returns::Bool, |call| policy_sets::add(call).boxed()),
+    function("alter_policies", Returns::Bool, |call| policy_sets::alter(call).boxed()),
+    function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
+    function("remove_all_policies", Returns::Bool, |call| policy_sets::remove_all(call).boxed()),
+    function("show_policies", Returns::List, |call| policy_sets::show(call).boxed()),
+    function("show_chunks", Returns::List, |call| chunk_lists::list(SetFunction::ShowChunks, call).boxed()),
+    function("drop_chunks", Returns::List, |call| chunk_lists::list(SetFunction::DropChunks, call).boxed()),
+    function("chunk_compression_stats", Returns::List, |call| chunk_lists::sizes(call).boxed()),
+    function("hypertable_compression_stats", Returns::List, |call| chunk_lists::sizes(call).boxed()),
+    function("hypertable_detailed_size", Returns::List, |call| chunk_lists::sizes(call).boxed()),
+    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(call).boxed()),
+    function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
+    function("alter_job", Returns::Record, |call| jobs::alter_job_record(call).boxed()),
+    function("alter_job", Returns::List, |call| jobs::alter_job_fields(call).boxed()),
+    function("timescaledb_pre_restore", Returns::Bool, |call| jobs::set_restoring(true, call).boxed()),
+    function("timescaledb_post_restore", Returns::Bool, |call| jobs::set_restoring(false, call).boxed()),
+    function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
+    procedure("policy_retention", |call| policies::run_call(Policy::Retention, call).boxed()),
+    procedure("policy_compression", |call| policies::run_call(Policy::Compression, call).boxed()),
+];
+
+/// The function of that name for a statement; `None` for other names.
+pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    let is_it = |function: &&Function| {
+        if function.is_procedure || function.returns == Returns::List {
+            name == hidden_name(function.name)
+        } else {
+            name == function.name
+        }
+    };
+    let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
+    let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
+    let made = CatalogFunction { function, catalog: catalog.clone(), environment: Arc::clone(environment), signature };
+    Some(Arc::new(AsyncScalarUDF::new(Arc::new(made)).into_scalar_udf()))
+}
+
+struct CatalogFunction {
+    function: &'static Function,
+    catalog: StatementCatalog,
+    environment: Arc<Environment>,
+    signature: Signature,
+}
+
+impl fmt::Debug for CatalogFunction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CatalogFunction").field("name", &self.function.name).finish_non_exhaustive()
+    }
+}
+
+impl PartialEq for CatalogFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.function.name == other.function.name && Arc::ptr_eq(&self.environment, &other.environment)
+    }
+}
+
+impl Eq for CatalogFunction {}
+
+impl Hash for CatalogFunction {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.function.name.hash(state);
+    }
+}
+
+impl ScalarUDFImpl for CatalogFunction {
+    fn name(&self) -> &str {
+        self.function.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(match self.function.returns {
+            Returns::Int4 => DataType::Int32,
+            Returns::Int8 => DataType::Int64,
+            Returns::Bool => DataType::Boolean,
+            Returns::List => DataType::new_list(DataType::Utf8, true),
+            Returns::Void | Returns::Record => DataType::Utf8,
+        })
+    }
+
+    fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
+        let name = self.function.name;
+        Ok(Arc::new(match self.function.returns {
+            Returns::Int4 => SqlType::Int4.field(name, true),
+            Returns::Int8 => SqlType::Int8.field(name, true),
+            Returns::Bool => SqlType::Bool.field(name, true),
+            Returns::List => SqlType::Array(Box::new(SqlType::Text)).field(name, true),
+            Returns::Void => CatalogType::Void.field(name, true),
+            Returns::Record => SqlType::Text.field(name, true),
+        }))
+    }
+
+    fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("{} runs asynchronously", self.function.name)
+    }
+}
+
+#[async_trait]
+impl AsyncScalarUDFImpl for CatalogFunction {
+    /// Runs row by row, in the order of the rows.
+    async fn invoke_async_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
+        let mut answers = Vec::with_capacity(args.number_rows);
+        for row in 0..args.number_rows {
+            let values = columns.iter().map(|column| ScalarValue::try_from_array(column, row));
+            let call = Call {
+                name: self.function.name,
+                catalog: self.catalog.clone(),
+                environment: Arc::clone(&self.environment),
+                values: values.collect::<Result<Vec<_>>>()?.into_iter(),
+            };
+            answers.push((self.function.run)(call).await.map_err(external)?);
+        }
+        if answers.is_empty() {
+            return Ok(ColumnarValue::Array(arrow::array::new_empty_array(&self.return_type(&[])?)));
+        }
+        Ok(ColumnarValue::Array(ScalarValue::iter_to_array(answers)?))
+    }
+}
+
+/// A row as the text of a record.
+fn record(row: &[ScalarValue], columns: &[(&str, SqlType)], format: &meridian_pgtypes::Format) -> Answer {
+    let fields = field_texts(row, columns, format)?;
+    let fields: Vec<_> = fields.iter().map(|text| text.as_deref().map(record_field).unwrap_or_default()).collect();
+    Ok(ScalarValue::from(format!("({})", fields.join(","))))
+}
+
+fn field_texts(
+    row: &[ScalarValue],
+    columns: &[(&str, SqlType)],
+    format: &meridian_pgtypes::Format,
+) -> Result<Vec<Option<String>>> {
+    let text = |(value, (_, sql_type)): (&ScalarValue, &(&str, SqlType))| {
+        Ok(if value.is_null() { None } else { meridian_pgtypes::to_text(sql_type, &value.to_array()?, 0, format) })
+    };
+    row.iter().zip(columns).map(text).collect()
+}
+
+/// The value of a function that returns nothing.
+fn nothing() -> ScalarValue {
+    ScalarValue::Utf8(Some(String::new()))
+}
+
+impl StatementCatalog {
+    /// Changes the catalog: now, or with the commit of the open transaction block.
+    async fn change(&self, command: Command) -> Result<(), SqlError> {
+        match &self.deferred {
+            Some(deferred) => deferred.push(command),
+            None => {
+                self.maintenance.propose(command).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the catalog now, also in a transaction block.
+    pub(crate) async fn change_now(&self, command: Command) -> Result<Reply, SqlError> {
+        Ok(self.maintenance.propose(command).await?)
+    }
+}

@@ -1,0 +1,89 @@
+//! Jobs that call a user's function or procedure.
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::command::{AlterJob, Command, Reply};
+use meridian_proto::job::{Action, Job, JobHistory, Schedule};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR};
+use meridian_proto::{JobId, RoleId, TableId, TimeUs};
+
+use super::Call;
+use crate::routines::datum::Datum;
+use crate::statement_catalog::StatementCatalog;
+
+const FUNCTIONS_SCHEMA: &str = "_timescaledb_functions";
+
+/// A new job, as `add_job` describes it.
+pub(super) struct NewAction {
+    pub procedure: String,
+    pub check: Option<String>,
+    pub config: Option<String>,
+    pub schedule: Schedule,
+    pub is_scheduled: bool,
+}
+
+impl Call {
+    pub(super) async fn add_action(&self, new: NewAction) -> Result<JobId, SqlError> {
+        let NewAction { procedure, check, config, schedule, is_scheduled } = new;
+        let (procedure, config) =
+            (self.catalog.routine_of_text(&procedure)?.routine.path(), config.unwrap_or_default());
+        self.catalog.job_routine(&procedure)?;
+        let action =
+            Some(Action { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
+        let Reply::Job(id) = self.catalog.change_now(Command::AllocateJob).await? else {
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+        };
+        let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
+        let history = JobHistory { next_start, ..JobHistory::default() };
+        let job = Job { id, procedure, table: TableId(0), config, schedule, is_scheduled, history, action };
+        self.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
+    }
+
+    /// Passes a configuration to the routine that checks it. Returns the routine's name with its schema.
+    pub(super) fn check_config(&self, check: Option<&str>, config: &str) -> Result<Option<String>, SqlError> {
+        // OID 0 removes the check.
+        let Some(check) = check.filter(|check| !["0", "-"].contains(check)) else { return Ok(None) };
+        let path = self.catalog.routine_of_text(check)?.routine.path();
+        let callee = self.catalog.routine_of_text(&format!("{path}(jsonb)"))?;
+        let config = Datum::text(Some(config).filter(|config| !config.is_empty()));
+        self.catalog.call_once(callee, vec![config], &self.environment).map(|_| Some(path))
+    }
+}
+
+impl StatementCatalog {
+    /// The commands of REASSIGN OWNED for users' jobs.
+    pub fn reassign_jobs(&self, from: &[RoleId], to: RoleId) -> Result<Vec<Command>, SqlError> {
+        let mut commands = Vec::new();
+        for job in self.jobs() {
+            let Job { id, config, schedule, is_scheduled, action, .. } = Job::clone(&job);
+            let Some(action) = action.filter(|action| from.contains(&action.owner)) else { continue };
+            if !self.actor.acts_as(action.owner) || !self.actor.is_member(to) {
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied to reassign objects"));
+            }
+            let action = Some(Action { owner: to, ..action });
+            commands.push(Command::AlterJob(Box::new(AlterJob {
+                id,
+                config,
+                schedule,
+                is_scheduled,
+                next_start: None,
+                action,
+            })));
+        }
+        Ok(commands)
+    }
+}
+
+/// The routine that a job calls.
+pub(super) fn procedure_of(job: &Job) -> Name {
+    let name = Name::parse(&job.procedure).unwrap_or_default();
+    Name { schema: name.schema.or_else(|| Some(FUNCTIONS_SCHEMA.to_owned())), ..name }
+}
+
+/// The routine that checks a job's configuration, with its schema.
+pub(super) fn check_of(job: &Job) -> Option<String> {
+    match &job.action {
+        Some(action) => action.check.clone(),
+        None => Some(format!("{FUNCTIONS_SCHEMA}.{}_check", job.procedure)),
+    }
+}

@@ -1,0 +1,468 @@
+//! Policies: jobs that drop or compress old chunks, or refresh a continuous aggregate. A policy's procedure can also be
+//! called by itself. Messages and defaults are TimescaleDB's (`tsl/src/bgw_policy`).
+
+use std::sync::Arc;
+
+use arrow::datatypes::IntervalMonthDayNano;
+use datafusion::scalar::ScalarValue;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::{CatalogView, Maintenance};
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::schedule::length_us;
+use meridian_planner_syntax::calls::REFRESH_POLICY;
+use meridian_planner_syntax::statements::continuous::Refresh;
+use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
+use meridian_proto::time::US_PER_DAY;
+use meridian_proto::{JobId, SqlType, TimeRange, TimeUs};
+use serde_json::{Map, Value, json};
+
+use super::ages::{Age, configured};
+use super::{Answer, Call, nothing};
+use crate::continuous::time_column;
+use crate::statement_catalog::StatementCatalog;
+
+/// Chunks that a policy compresses concurrently. Consecutive chunks are mostly on different shards.
+const CHUNKS_AT_ONCE: usize = 8;
+/// Key of the number of chunks that one run of a compression policy handles.
+const CHUNKS_MAX: &str = "maxchunks_to_compress";
+const US_PER_HOUR: i64 = 3_600_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Policy {
+    Retention,
+    Compression,
+    Refresh,
+    /// Has nothing to do, since segments are always sorted.
+    Reorder,
+}
+
+impl Policy {
+    /// The policy with this procedure, which may be written with its schema.
+    pub(super) fn of_procedure(name: &str) -> Option<Self> {
+        let name = name.strip_prefix("_timescaledb_functions.").unwrap_or(name);
+        let name = name.strip_prefix("_timescaledb_internal.").unwrap_or(name);
+        [Self::Retention, Self::Compression, Self::Refresh, Self::Reorder]
+            .into_iter()
+            .find(|policy| policy.procedure() == name)
+    }
+
+    pub(super) fn procedure(self) -> &'static str {
+        match self {
+            Self::Retention => "policy_retention",
+            Self::Compression => "policy_compression",
+            Self::Refresh => REFRESH_POLICY,
+            Self::Reorder => "policy_reorder",
+        }
+    }
+
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Retention => "retention",
+            Self::Compression => "compression",
+            Self::Refresh => "continuous aggregate",
+            Self::Reorder => "reorder",
+        }
+    }
+
+    /// Parameters and configuration keys of the age of old chunks: by their rows, and by their creation.
+    fn age_keys(self) -> [&'static str; 2] {
+        if self == Self::Retention {
+            ["drop_after", "drop_created_before"]
+        } else {
+            ["compress_after", "compress_created_before"]
+        }
+    }
+
+    pub(super) fn schedule(self, table: &Table) -> Schedule {
+        let hours = |hours: i64| IntervalMonthDayNano { nanoseconds: hours * US_PER_HOUR * 1000, ..no_time() };
+        let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
+        let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).max(1);
+        let (interval, runtime_max, retry_period) = match self {
+            Self::Retention => (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5)),
+            Self::Reorder if !is_integer(table) => {
+                (IntervalMonthDayNano { nanoseconds: half_us.saturating_mul(1000), ..no_time() }, no_time(), minutes(5))
+            }
+            Self::Refresh | Self::Reorder => (IntervalMonthDayNano { days: 4, ..no_time() }, no_time(), minutes(5)),
+            Self::Compression if is_integer(table) => {
+                (IntervalMonthDayNano { days: 1, ..no_time() }, no_time(), hours(1))
+            }
+            Self::Compression => (
+                IntervalMonthDayNano { nanoseconds: half_us.min(12 * US_PER_HOUR) * 1000, ..no_time() },
+                no_time(),
+                hours(1),
+            ),
+        };
+        Schedule {
+            interval,
+            initial_start: None,
+            is_fixed: false,
+            time_zone: None,
+            runtime_max,
+            retries_max: -1,
+            retry_period,
+        }
+    }
+}
+
+/// Checks the interval of a schedule.
+pub(super) fn check_interval(interval: IntervalMonthDayNano, is_fixed: bool) -> Result<(), SqlError> {
+    if length_us(interval) <= 0 {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval must be positive"));
+    }
+    if is_fixed && interval.months != 0 && (interval.days != 0 || interval.nanoseconds != 0) {
+        return Err(SqlError::unsupported("month intervals cannot have day or time component")
+            .with_detail("Fixed schedule jobs do not support such schedule intervals.")
+            .with_hint("Express the interval in terms of days or time instead."));
+    }
+    Ok(())
+}
+
+/// `add_retention_policy` and `add_compression_policy`
+pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
+    let age = call.any();
+    let if_not_exists = call.flag()?.unwrap_or(false);
+    let (interval, initial_start, time_zone) = (call.interval()?, call.time()?, call.time_zone()?);
+    let (created, [age_key, created_key]) = (call.interval()?, policy.age_keys());
+    if age.is_null() == created.is_none() {
+        return Err(SqlError::new(
+            INVALID_PARAMETER_VALUE,
+            format!("need to specify one of \"{age_key}\" or \"{created_key}\""),
+        ));
+    }
+    let (table, _) = call.hypertable(&relation)?;
+    let config = match created {
+        Some(_) => json!({ created_key: configured(&ScalarValue::IntervalMonthDayNano(created), false)? }),
+        None => json!({ age_key: configured(&age, is_integer(&table))? }),
+    };
+    let default = policy.schedule(&table);
+    let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
+    install(&call, Task::try_new(policy, table, &config, &call.catalog)?, schedule, if_not_exists).await
+}
+
+/// `add_continuous_aggregate_policy`
+pub(super) async fn add_refresh(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
+    let table = call.catalog.owned_aggregate(&relation)?.materialization;
+    let (start, end) = (configured(&call.any(), is_integer(&table))?, configured(&call.any(), is_integer(&table))?);
+    let interval =
+        call.interval()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval cannot be NULL"))?;
+    let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
+    let schedule =
+        Schedule { interval, retry_period: interval, initial_start, time_zone, ..Policy::Refresh.schedule(&table) };
+    let config = json!({ "start_offset": start, "end_offset": end });
+    install(&call, Task::try_new(Policy::Refresh, table, &config, &call.catalog)?, schedule, if_not_exists).await
+}
+
+/// `add_reorder_policy`
+pub(super) async fn add_reorder(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let (Some(relation), Some(index)) = (call.text()?, call.text()?) else { return Ok(ScalarValue::Int32(None)) };
+    let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
+    let (table, _) = call.hypertable(&relation)?;
+    if table.constraints.iter().all(|other| other.name != index) {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid reorder index")
+            .with_hint(format!("Name an index of hypertable \"{}\".", table.name)));
+    }
+    let schedule = Schedule { initial_start, time_zone, ..Policy::Reorder.schedule(&table) };
+    let task = Task::try_new(Policy::Reorder, table, &json!({ "index_name": index }), &call.catalog)?;
+    call.environment.tell("NOTICE", "a reorder policy has nothing to do: segments are always sorted".to_owned(), None);
+    install(&call, task, schedule, if_not_exists).await
+}
+
+/// Creates the job of a policy. Returns its id, or -1 if the table keeps the policy that it has.
+async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: bool) -> Answer {
+    let Task { policy, table, config, .. } = task;
+    let is_same = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
+    let Some(existing) = call.catalog.jobs().into_iter().find(is_same) else {
+        let schedule = Schedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
+        check_interval(schedule.interval, schedule.is_fixed)?;
+        let id = create(call, policy, &table, config, schedule, true).await?;
+        return Ok(ScalarValue::Int32(i32::try_from(id.0).ok()));
+    };
+    let message = format!("{} policy already exists for {}", policy.word(), subject(&table, &call.catalog));
+    if !if_not_exists {
+        return Err(
+            SqlError::new(DUPLICATE_OBJECT, message).with_hint("Set option \"if_not_exists\" to true to avoid error.")
+        );
+    }
+    if existing.config == config {
+        call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+    } else {
+        call.environment.tell("WARNING", message, Some("Remove the existing policy before adding a new one."));
+    }
+    Ok(ScalarValue::Int32(Some(-1)))
+}
+
+/// Creates a job, and returns its id.
+pub(super) async fn create(
+    call: &Call,
+    policy: Policy,
+    table: &Table,
+    config: String,
+    schedule: Schedule,
+    is_scheduled: bool,
+) -> Result<JobId, SqlError> {
+    let job = Job { is_scheduled, ..new_job(call, policy, table, config, schedule).await? };
+    let id = job.id;
+    call.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
+}
+
+/// A scheduled job that has an id, but is not in the catalog yet.
+pub(super) async fn new_job(
+    call: &Call,
+    policy: Policy,
+    table: &Table,
+    config: String,
+    schedule: Schedule,
+) -> Result<Job, SqlError> {
+    let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+    };
+    let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
+    Ok(Job {
+        id,
+        procedure: policy.procedure().to_owned(),
+        table: table.id,
+        config,
+        schedule,
+        is_scheduled: true,
+        history: JobHistory { next_start: Some(next_start), ..JobHistory::default() },
+        action: None,
+    })
+}
+
+pub(super) fn is_integer(table: &Table) -> bool {
+    time_column(table).is_ok_and(|time| time.sql_type.arrow().is_integer())
+}
+
+/// A policy's table in messages.
+fn subject(table: &Table, catalog: &StatementCatalog) -> String {
+    let aggregate = catalog.aggregate_in(table.id);
+    aggregate.map_or_else(|| format!("hypertable \"{}\"", table.name), |of| format!("\"{}\"", of.object.name))
+}
+
+/// Configuration key of the hypertable's id.
+fn id_key(procedure: &str) -> &'static str {
+    if procedure == REFRESH_POLICY { "mat_hypertable_id" } else { "hypertable_id" }
+}
+
+/// `remove_retention_policy` and its kin. That of aggregates has two flags of the same meaning.
+pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
+    let answer = |removed: bool| match policy {
+        Policy::Retention | Policy::Refresh | Policy::Reorder => nothing(),
+        Policy::Compression => ScalarValue::Boolean(Some(removed)),
+    };
+    let Some(relation) = relation else { return Ok(answer(false)) };
+    let (table, _) = call.hypertable(&relation)?;
+    let is_it = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
+    let Some(job) = call.catalog.jobs().into_iter().find(is_it) else {
+        let message = format!("{} policy not found for {}", policy.word(), subject(&table, &call.catalog));
+        if !if_exists {
+            return Err(SqlError::new(UNDEFINED_OBJECT, message));
+        }
+        call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+        return Ok(answer(false));
+    };
+    call.catalog.change(Command::DropJob { id: job.id }).await?;
+    Ok(answer(true))
+}
+
+/// The configuration of a job with the id of its hypertable, as clients see it.
+pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
+    let mut config: Map<String, Value> = serde_json::from_str(&job.config).unwrap_or_default();
+    if let Some(hypertable) = table.and_then(Table::hypertable) {
+        config.insert(id_key(&job.procedure).to_owned(), hypertable.id.into());
+    }
+    Value::Object(config).to_string()
+}
+
+/// The statement that a run of a job executes, and the name under which it runs.
+pub fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
+    if job.action.is_some() {
+        return (format!("CALL run_job({})", job.id), application_name(job));
+    }
+    let config = full_config(job, view.table(job.table).map(AsRef::as_ref)).replace('\'', "''");
+    (format!("CALL _timescaledb_functions.{}({}, '{config}')", job.procedure, job.id), application_name(job))
+}
+
+pub(super) fn application_name(job: &Job) -> String {
+    let title = match Policy::of_procedure(&job.procedure) {
+        Some(Policy::Retention) => "Retention Policy",
+        Some(Policy::Compression) => "Compression Policy",
+        Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
+        Some(Policy::Reorder) => "Reorder Policy",
+        None => "User-Defined Action",
+    };
+    format!("{title} [{}]", job.id)
+}
+
+/// What a policy does, read from its configuration.
+pub(super) struct Task {
+    policy: Policy,
+    pub table: Arc<Table>,
+    work: Work,
+    /// The configuration as it is stored, without the hypertable's id.
+    pub config: String,
+}
+
+enum Work {
+    /// Drops old chunks, or compresses at most `chunks_max` of them.
+    OldChunks {
+        age: Age,
+        is_by_creation: bool,
+        chunks_max: usize,
+    },
+    /// Refreshes a window. `None` is an open end.
+    Window {
+        start: Option<Age>,
+        end: Option<Age>,
+    },
+    Nothing,
+}
+
+impl Task {
+    pub(super) fn read(policy: Policy, config: &str, catalog: &StatementCatalog) -> Result<Self, SqlError> {
+        let Ok(Value::Object(mut config)) = serde_json::from_str(config) else {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "config must be a JSON object"));
+        };
+        let key = id_key(policy.procedure());
+        let table = match config.remove(key).ok_or_else(|| missing(key))? {
+            // A dump names the hypertable, which gets another id in the restore.
+            Value::String(name) => catalog.hypertable(&name)?,
+            id => {
+                let is_it = |table: &Arc<Table>| table.hypertable().is_some_and(|hypertable| id == hypertable.id);
+                let unknown =
+                    || SqlError::new(INVALID_PARAMETER_VALUE, format!("configuration hypertable id {id} not found"));
+                catalog.tables().into_iter().find(is_it).ok_or_else(unknown)?
+            }
+        };
+        catalog.check_table_owner(&table)?;
+        Self::try_new(policy, table, &Value::Object(config), catalog)
+    }
+
+    pub(super) fn try_new(
+        policy: Policy,
+        table: Arc<Table>,
+        config: &Value,
+        catalog: &StatementCatalog,
+    ) -> Result<Self, SqlError> {
+        let work = match policy {
+            Policy::Compression if table.hypertable().is_none_or(|of| of.compression.is_none()) => {
+                return Err(SqlError::unsupported(format!("compression not enabled on {}", subject(&table, catalog)))
+                    .with_hint("Enable compression before adding a compression policy."));
+            }
+            Policy::Retention | Policy::Compression => Work::of_chunks(policy, &table, config, catalog)?,
+            Policy::Refresh => Work::of_window(&table, config, catalog)?,
+            Policy::Reorder => Work::Nothing,
+        };
+        // Stored configurations are compared as texts.
+        let mut config = config.clone();
+        config.sort_all_objects();
+        Ok(Self { policy, table, work, config: config.to_string() })
+    }
+
+    pub(super) async fn run(&self, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Result<(), SqlError> {
+        let (age, is_by_creation, chunks_max) = match &self.work {
+            Work::OldChunks { age, is_by_creation, chunks_max } => (age, *is_by_creation, *chunks_max),
+            Work::Window { .. } => return Err(SqlError::unsupported("a refresh cannot run within a query")),
+            Work::Nothing => return Ok(()),
+        };
+        let (before, mut chunks) = (age.time(catalog, environment)?, catalog.chunks_of(&self.table));
+        let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
+        chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
+        if self.policy == Policy::Retention {
+            return catalog.drop_chunks(&self.table, &chunks).await.map(drop);
+        }
+        compress(&chunks, chunks_max, catalog).await
+    }
+}
+
+impl Work {
+    fn of_chunks(
+        policy: Policy,
+        table: &Arc<Table>,
+        config: &Value,
+        catalog: &StatementCatalog,
+    ) -> Result<Self, SqlError> {
+        let [age_key, created_key] = policy.age_keys();
+        let (age, is_by_creation) = match (config.get(age_key), config.get(created_key)) {
+            (Some(age), _) => (Age::read(age_key, age, table, catalog)?, false),
+            (None, Some(age)) => (Age::of_time(created_key, age, SqlType::Timestamptz)?, true),
+            (None, None) => return Err(missing(age_key)),
+        };
+        let chunks_max = config.get(CHUNKS_MAX).and_then(Value::as_u64).filter(|max| *max > 0);
+        let chunks_max = chunks_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
+        Ok(Self::OldChunks { age, is_by_creation, chunks_max })
+    }
+
+    fn of_window(table: &Arc<Table>, config: &Value, catalog: &StatementCatalog) -> Result<Self, SqlError> {
+        let bucketing = catalog.owned_aggregate(&table.id.to_string())?.continuous.bucketing;
+        let offset = |key: &str| match config.get(key).ok_or_else(|| missing(key))? {
+            Value::Null => Ok(None),
+            age => Age::read(key, age, table, catalog).map(Some),
+        };
+        let (start, end) = (offset("start_offset")?, offset("end_offset")?);
+        let width = bucketing.width.saturating_mul(if bucketing.is_monthly { 30 * US_PER_DAY } else { 1 });
+        if start
+            .as_ref()
+            .zip(end.as_ref())
+            .is_some_and(|(start, end)| start.length().saturating_sub(end.length()) / 2 < width)
+        {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "policy refresh window too small")
+                .with_detail("The offsets must be two buckets apart."));
+        }
+        Ok(Self::Window { start, end })
+    }
+}
+
+fn missing(key: &str) -> SqlError {
+    SqlError::new(INTERNAL_ERROR, format!("could not find {key} in config for job"))
+}
+
+/// Compresses the chunks that are not compressed, or have got rows since.
+async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
+    sizes.retain(|_, of| !of.is_compressed || of.has_uncompressed_rows);
+    let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, of)| {
+        catalog
+            .maintenance
+            .maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
+    });
+    Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
+}
+
+/// The refresh that the refresh policy's procedure asks for.
+pub fn refresh_of_job(
+    values: Vec<ScalarValue>,
+    catalog: StatementCatalog,
+    environment: Arc<Environment>,
+) -> Result<Refresh, SqlError> {
+    let mut call = Call { name: REFRESH_POLICY, catalog, environment, values: values.into_iter() };
+    let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
+    let Task { table, work: Work::Window { start, end }, .. } = Task::read(Policy::Refresh, &config, &call.catalog)?
+    else {
+        return Err(missing("start_offset"));
+    };
+    let time = |age: Option<Age>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
+    let asked = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
+    let aggregate = call.catalog.owned_aggregate(&table.id.to_string())?;
+    Ok(Refresh { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false })
+}
+
+/// `CALL policy_retention(job_id, config)`
+pub(super) async fn run_call(policy: Policy, mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let (_, config) = (call.integer()?, call.json()?);
+    let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
+    Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
+    Ok(nothing())
+}

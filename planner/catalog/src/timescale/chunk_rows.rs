@@ -1,0 +1,267 @@
+//! Rows of the functions about a hypertable's chunks: `show_chunks`, `drop_chunks`, sizes, compression statistics.
+//! Columns and their meaning are TimescaleDB's (`sql/size_utils.sql`). Indexes and out-of-line values are part of
+//! segments here, so their own sizes are 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
+use futures::FutureExt;
+use meridian_client::cluster::ChunkSizes;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::set_function::{SetCall, SetFunction};
+use meridian_proto::catalog::{Chunk, Hypertable, Table};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
+use meridian_proto::{ChunkId, NodeId, TimeRange};
+
+use super::catalog_functions::{Call, alter_job, node_row};
+use crate::relation::{INTERNAL, Relation, chunk_name, qualified_chunk_name};
+use crate::statement_catalog::StatementCatalog;
+use crate::virtual_table::{Row, VirtualTable, count, text};
+
+pub(crate) fn rows_of(catalog: &StatementCatalog, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
+    // A wrong name is reported while planning, not when the rows are read.
+    if let Some(relation) = &call.relation {
+        match call.function {
+            SetFunction::ShowChunks | SetFunction::DropChunks | SetFunction::ShowTablespaces => {
+                catalog.hypertable(relation).map(|_| ())?;
+            }
+            SetFunction::AlterJob => {}
+            _ => catalog.relation(relation).map(|_| ())?,
+        }
+    }
+    let (catalog, schema) = (catalog.clone(), call.function.schema());
+    let call = Arc::new(call);
+    Ok(VirtualTable::provider(schema, move |_| read(catalog.clone(), Arc::clone(&call)).boxed()))
+}
+
+impl StatementCatalog {
+    pub(crate) async fn rows_of_call(self, call: SetCall) -> Result<Vec<Row>, SqlError> {
+        read(self, Arc::new(call)).await
+    }
+}
+
+async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>, SqlError> {
+    match call.function {
+        SetFunction::ShowChunks => return show_chunks(&catalog, &call),
+        SetFunction::DropChunks => return drop_chunks(&catalog, &call).await,
+        // Tablespaces do not exist.
+        SetFunction::ShowTablespaces => return Ok(vec![]),
+        SetFunction::Node(function) => {
+            let (values, environment) = (call.values.clone().into_iter(), Arc::clone(&call.environment));
+            return Ok(vec![
+                node_row(function, Call { name: call.function.name(), catalog, environment, values }).await?,
+            ]);
+        }
+        SetFunction::AlterJob => {
+            let values = call.values.clone().into_iter();
+            let environment = Arc::clone(&call.environment);
+            let row = alter_job(Call { name: "alter_job", catalog, environment, values }).await?;
+            return Ok(row.into_iter().collect());
+        }
+        _ => {}
+    }
+    // The functions are STRICT, so NULL gives no rows. A table that is not a hypertable gives none either.
+    let Some(relation) = &call.relation else { return Ok(vec![]) };
+    let Relation::Table(table) = catalog.relation(relation)? else { return Ok(vec![]) };
+    let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
+    let look = Look::take(&catalog, &table, hypertable).await?;
+    Ok(match call.function {
+        SetFunction::ShowChunks
+        | SetFunction::DropChunks
+        | SetFunction::ShowTablespaces
+        | SetFunction::AlterJob
+        | SetFunction::Node(_) => {
+            vec![]
+        }
+        SetFunction::ChunkCompressionStats => look.compression_stats(),
+        SetFunction::HypertableCompressionStats => look.compression_sums(),
+        SetFunction::HypertableDetailedSize => look.detailed_size(&catalog),
+        SetFunction::ChunksDetailedSize => look.chunk_sizes(),
+    })
+}
+
+fn show_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
+    let (table, chunks) = chosen(catalog, call)?;
+    Ok(names_of(&table, chunks.iter().map(|chunk| chunk.id)))
+}
+
+/// The hypertable of a call, and its chunks between the call's bounds.
+fn chosen(catalog: &StatementCatalog, call: &SetCall) -> Result<(Arc<Table>, Vec<Arc<Chunk>>), SqlError> {
+    let Some(relation) = &call.relation else {
+        return Err(SqlError::new(UNDEFINED_TABLE, "invalid hypertable or continuous aggregate"));
+    };
+    let table = catalog.hypertable(relation)?;
+    let fits = |chunk: &Arc<Chunk>| {
+        let range = if call.is_by_creation {
+            chunk.created.map(|at| TimeRange { start: at, end: at })
+        } else {
+            Some(chunk.range)
+        };
+        range.is_some_and(|range| {
+            call.older_than.is_none_or(|older| range.end <= older)
+                && call.newer_than.is_none_or(|newer| range.start >= newer)
+        })
+    };
+    let chunks = catalog.chunks_of(&table).into_iter().filter(fits).collect();
+    Ok((table, chunks))
+}
+
+fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<Row> {
+    let Some(hypertable) = table.hypertable() else { return vec![] };
+    chunks.map(|chunk| vec![text(qualified_chunk_name(hypertable, chunk))]).collect()
+}
+
+async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
+    call.environment.check_may_write("drop_chunks")?;
+    if call.older_than.is_none() && call.newer_than.is_none() {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range for dropping chunks")
+            .with_hint("At least one of older_than and newer_than must be provided."));
+    }
+    let (table, chunks) = chosen(catalog, call)?;
+    catalog.check_table_owner(&table)?;
+    let names = names_of(&table, catalog.drop_chunks(&table, &chunks).await?.into_iter());
+    if call.is_verbose {
+        for name in names.iter().flatten() {
+            call.environment.tell("INFO", format!("dropping chunk {name}"), None);
+        }
+    }
+    Ok(names)
+}
+
+impl StatementCatalog {
+    /// Drops chunks by one entry of the catalog (R14), or with the open transaction. Returns the dropped ones.
+    pub async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
+        if chunks.is_empty() {
+            return Ok(vec![]);
+        }
+        let chunks: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
+        if let Some(deferred) = &self.deferred {
+            deferred.push(Command::DropChunks { table: table.id, chunks: chunks.clone() });
+            return Ok(chunks);
+        }
+        match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
+            Reply::Chunks(dropped) => Ok(dropped),
+            other => Err(SqlError::new(INTERNAL_ERROR, format!("dropped chunks came to {other:?}"))),
+        }
+    }
+}
+
+/// The sizes of a hypertable's chunks at one moment.
+struct Look<'a> {
+    table: &'a Table,
+    hypertable: &'a Hypertable,
+    /// The chunks, each with the name of its primary's node and its sizes.
+    chunks: Vec<(Arc<Chunk>, String, ChunkSizes)>,
+}
+
+impl<'a> Look<'a> {
+    async fn take(catalog: &StatementCatalog, table: &'a Table, hypertable: &'a Hypertable) -> Result<Self, SqlError> {
+        let sizes = catalog.sizes_of(table).await?;
+        // A chunk without sizes was dropped meanwhile.
+        let of = |chunk: Arc<Chunk>| {
+            let sizes = *sizes.get(&chunk.id)?;
+            let node = node_name(catalog, chunk.primary);
+            Some((chunk, node, sizes))
+        };
+        let chunks = catalog.chunks_of(table).into_iter().filter_map(of).collect();
+        Ok(Self { table, hypertable, chunks })
+    }
+
+    fn compression_stats(&self) -> Vec<Row> {
+        if self.hypertable.compression.is_none() {
+            return vec![];
+        }
+        let row = |(chunk, node, sizes): &(Arc<Chunk>, String, ChunkSizes)| {
+            let status = if sizes.is_compressed { "Compressed" } else { "Uncompressed" };
+            let name = chunk_name(self.hypertable, chunk.id);
+            let mut row = vec![text(INTERNAL), text(name), text(status)];
+            let known = sizes.is_compressed;
+            row.extend(parts(known.then_some(sizes.bytes_before)));
+            row.extend(parts(known.then_some(sizes.bytes_after)));
+            row.push(text(node.clone()));
+            row
+        };
+        self.chunks.iter().map(row).collect()
+    }
+
+    /// One row for each node with chunks. The sums cover compressed chunks only, and are NULL without any.
+    fn compression_sums(&self) -> Vec<Row> {
+        #[derive(Default)]
+        struct Sums {
+            chunks: u64,
+            compressed: u64,
+            before: u64,
+            after: u64,
+        }
+        if self.hypertable.compression.is_none() {
+            return vec![];
+        }
+        let mut nodes: BTreeMap<&str, Sums> = BTreeMap::new();
+        for (_, node, sizes) in &self.chunks {
+            let sums = nodes.entry(node).or_default();
+            sums.chunks += 1;
+            if sizes.is_compressed {
+                sums.compressed += 1;
+                sums.before += sizes.bytes_before;
+                sums.after += sizes.bytes_after;
+            }
+        }
+        let row = |(node, sums): (&str, Sums)| {
+            let known = sums.compressed > 0;
+            let mut row = vec![count(sums.chunks), count(sums.compressed)];
+            row.extend(parts(known.then_some(sums.before)));
+            row.extend(parts(known.then_some(sums.after)));
+            row.push(text(node));
+            row
+        };
+        nodes.into_iter().map(row).collect()
+    }
+
+    /// One row for each data node of the table, and one without a name for the access node, which has no rows.
+    fn detailed_size(&self, catalog: &StatementCatalog) -> Vec<Row> {
+        let mut nodes: BTreeMap<String, u64> =
+            data_nodes_of(catalog, self.table).into_iter().map(|node| (node, 0)).collect();
+        for (_, node, sizes) in &self.chunks {
+            *nodes.entry(node.clone()).or_default() += sizes.bytes;
+        }
+        let row = |bytes: u64, node: ScalarValue| {
+            let mut row: Row = parts(Some(bytes)).into();
+            row.push(node);
+            row
+        };
+        let mut rows: Vec<Row> = nodes.into_iter().map(|(node, bytes)| row(bytes, text(node))).collect();
+        rows.push(row(0, ScalarValue::Utf8(None)));
+        rows
+    }
+
+    fn chunk_sizes(&self) -> Vec<Row> {
+        let row = |(chunk, node, sizes): &(Arc<Chunk>, String, ChunkSizes)| {
+            let mut row = vec![text(INTERNAL), text(chunk_name(self.hypertable, chunk.id))];
+            row.extend(parts(Some(sizes.bytes)));
+            row.push(text(node.clone()));
+            row
+        };
+        self.chunks.iter().map(row).collect()
+    }
+}
+
+/// Sizes of the table, its indexes, its out-of-line values, and their sum.
+fn parts(bytes: Option<u64>) -> [ScalarValue; 4] {
+    let known = |value: u64| bytes.map_or(ScalarValue::Int64(None), |_| count(value));
+    let all = bytes.unwrap_or_default();
+    [known(all), known(0), known(0), known(all)]
+}
+
+pub(crate) fn node_name(catalog: &StatementCatalog, node: NodeId) -> String {
+    catalog.view.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
+}
+
+/// Names of the data nodes that are attached to a table, sorted.
+pub(crate) fn data_nodes_of(catalog: &StatementCatalog, table: &Table) -> BTreeSet<String> {
+    let group = catalog.view.group(table.group);
+    let nodes = catalog.view.data_nodes().filter(|node| group.is_some_and(|group| group.is_attached(node.id)));
+    nodes.map(|node| node.name.clone()).collect()
+}

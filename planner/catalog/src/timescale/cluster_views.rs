@@ -1,0 +1,275 @@
+//! Views of the nodes, of the copies of chunks, and of their moves and damage. Also the experimental view of policies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::catalog::TableProvider;
+use datafusion::scalar::ScalarValue;
+use futures::FutureExt;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::types::row_schema;
+use meridian_proto::SqlType::{self, Int2, Int8, Text};
+use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
+use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use tokio::time::Instant;
+
+use super::catalog_functions::{policy_columns, policy_rows};
+use super::chunk_rows::{data_nodes_of, node_name};
+use crate::relation::{INTERNAL, chunk_name};
+use crate::statement_catalog::StatementCatalog;
+use crate::virtual_table::{ReadRows, Row, VirtualTable, count, text, texts};
+
+pub(crate) const TIMESCALEDB_EXPERIMENTAL: &str = "timescaledb_experimental";
+pub(crate) const MERIDIAN_INFORMATION: &str = "meridian_information";
+/// Longest wait for the meta leader, which alone knows heartbeats and progress.
+const STATUS_WAIT: Duration = Duration::from_secs(10);
+
+type Columns = Vec<(&'static str, SqlType)>;
+
+pub(crate) struct ClusterView {
+    pub oid: u32,
+    pub schema: &'static str,
+    pub name: &'static str,
+    columns: fn() -> Columns,
+    rows: fn(StatementCatalog) -> ReadRows,
+}
+
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 6] = [
+    ClusterView {
+        oid: 15_969,
+        schema: TIMESCALEDB_EXPERIMENTAL,
+        name: "policies",
+        columns: policy_columns,
+        rows: |catalog| async move { Ok(policy_rows(&catalog)) }.boxed(),
+    },
+    ClusterView {
+        oid: 15_961,
+        schema: TIMESCALEDB_EXPERIMENTAL,
+        name: "chunk_replication_status",
+        columns: replication_columns,
+        rows: |catalog| async move { Ok(rows_of_chunks(&catalog, replication_row)) }.boxed(),
+    },
+    ClusterView {
+        oid: 15_962,
+        schema: MERIDIAN_INFORMATION,
+        name: "placement",
+        columns: placement_columns,
+        rows: |catalog| async move { Ok(rows_of_chunks(&catalog, placement_row)) }.boxed(),
+    },
+    ClusterView {
+        oid: 15_963,
+        schema: MERIDIAN_INFORMATION,
+        name: "nodes",
+        columns: node_columns,
+        rows: |catalog| node_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_964,
+        schema: MERIDIAN_INFORMATION,
+        name: "moves",
+        columns: move_columns,
+        rows: |catalog| move_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_965,
+        schema: MERIDIAN_INFORMATION,
+        name: "damage",
+        columns: damage_columns,
+        rows: |catalog| damage_rows(catalog).boxed(),
+    },
+];
+
+pub(crate) fn cluster_view(
+    catalog: &StatementCatalog,
+    schema: Option<&str>,
+    name: &str,
+) -> Option<Arc<dyn TableProvider>> {
+    let view = CLUSTER_VIEWS.into_iter().find(|view| Some(view.schema) == schema && view.name == name)?;
+    let catalog = catalog.clone();
+    Some(VirtualTable::provider(row_schema(&(view.columns)()), move |_| (view.rows)(catalog.clone())))
+}
+
+fn rows_of_chunks(catalog: &StatementCatalog, row: fn(&StatementCatalog, &Table, &Chunk) -> Option<Row>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in catalog.tables() {
+        rows.extend(catalog.chunks_of(&table).iter().filter_map(|chunk| row(catalog, &table, chunk)));
+    }
+    rows
+}
+
+fn replication_columns() -> Columns {
+    vec![
+        ("hypertable_schema", Text),
+        ("hypertable_name", Text),
+        ("chunk_schema", Text),
+        ("chunk_name", Text),
+        ("desired_num_replicas", Int2),
+        ("num_replicas", Int8),
+        ("replica_nodes", list()),
+        ("non_replica_nodes", list()),
+    ]
+}
+
+fn replication_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<Row> {
+    let mut replicas: Vec<String> =
+        live_copies(catalog, chunk).into_iter().map(|node| node_name(catalog, node)).collect();
+    replicas.sort();
+    let others: Vec<String> =
+        data_nodes_of(catalog, table).into_iter().filter(|node| !replicas.contains(node)).collect();
+    // TimescaleDB aggregates the names, and so has NULL for none.
+    let aggregated = |names: Vec<String>| {
+        if names.is_empty() { ScalarValue::new_null_list(Text.arrow(), true, 1) } else { texts(names) }
+    };
+    Some(vec![
+        text(&table.namespace),
+        text(&table.name),
+        text(INTERNAL),
+        text(chunk_name(table.hypertable()?, chunk.id)),
+        table.replication_factor.cast_signed().into(),
+        count(replicas.len() as u64),
+        aggregated(replicas),
+        aggregated(others),
+    ])
+}
+
+/// The first columns of our views about chunks.
+const OF_CHUNK: [(&str, SqlType); 4] =
+    [("table_schema", Text), ("table_name", Text), ("chunk_id", Int8), ("chunk_name", Text)];
+
+fn of_chunk(table: &Table, chunk: &Chunk) -> Row {
+    let name = table.hypertable().map(|hypertable| chunk_name(hypertable, chunk.id));
+    vec![text(&table.namespace), text(&table.name), count(chunk.id.0), ScalarValue::Utf8(name)]
+}
+
+fn placement_columns() -> Columns {
+    let own = [
+        ("slot", Int8),
+        ("epoch", Int8),
+        ("primary_node", Text),
+        ("in_sync", list()),
+        ("followers", list()),
+        ("wanted", list()),
+        ("live_copies", Int8),
+        ("replication_factor", Int8),
+    ];
+    OF_CHUNK.into_iter().chain(own).collect()
+}
+
+fn placement_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<Row> {
+    let mut row = of_chunk(table, chunk);
+    row.extend([
+        count(chunk.slot.0.into()),
+        count(chunk.epoch.0),
+        text(node_name(catalog, chunk.primary)),
+        names(catalog, &chunk.in_sync),
+        names(catalog, &chunk.followers),
+        names(catalog, &chunk.wanted),
+        count(live_copies(catalog, chunk).len() as u64),
+        count(catalog.view.group(table.group)?.replication_factor.into()),
+    ]);
+    Some(row)
+}
+
+fn node_columns() -> Columns {
+    vec![
+        ("node_id", Int8),
+        ("node_name", Text),
+        ("role", Text),
+        ("state", Text),
+        ("address", Text),
+        ("zone", Text),
+        ("shards", Int8),
+        ("chunks", Int8),
+        ("last_copies", Int8),
+        ("disk_free_bytes", Int8),
+        ("heartbeat_age_ms", Int8),
+    ]
+}
+
+async fn node_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (nodes, placement) = ask_leader(&catalog).await?;
+    let row = |status: wire::NodeStatus| {
+        let node = Node::try_from(status.node?).ok()?;
+        let known = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), count);
+        Some(vec![
+            count(node.id.0),
+            text(&node.name),
+            text(node.role.name()),
+            text(node.condition()),
+            text(&node.address),
+            ScalarValue::Utf8(Some(node.standing.zone).filter(|zone| !zone.is_empty())),
+            count(node.shards.into()),
+            count(status.chunks),
+            count(placement.last_copies.get(&node.id.0).copied().unwrap_or(0)),
+            known(status.heartbeat_age_ms.and(Some(status.disk_free_bytes))),
+            known(status.heartbeat_age_ms),
+        ])
+    };
+    Ok(nodes.into_iter().filter_map(row).collect())
+}
+
+fn move_columns() -> Columns {
+    let own = [
+        ("reason", Text),
+        ("state", Text),
+        ("from_nodes", list()),
+        ("to_nodes", list()),
+        ("bytes_done", Int8),
+        ("bytes_total", Int8),
+        ("operation_id", Text),
+    ];
+    OF_CHUNK.into_iter().chain(own).collect()
+}
+
+async fn move_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (_, placement) = ask_leader(&catalog).await?;
+    let row = |of: &wire::MoveStatus| {
+        let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
+        let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
+        row.extend([
+            text(&of.reason),
+            text(of.state().name()),
+            names(&catalog, &of.from),
+            names(&catalog, &of.to),
+            count(of.bytes_done),
+            count(of.bytes_total),
+            ScalarValue::Utf8(chunk.operation.clone()),
+        ]);
+        Some(row)
+    };
+    Ok(placement.moves.iter().filter_map(row).collect())
+}
+
+fn damage_columns() -> Columns {
+    OF_CHUNK.into_iter().chain([("node_name", Text), ("detail", Text)]).collect()
+}
+
+async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (_, placement) = ask_leader(&catalog).await?;
+    let row = |of: &wire::DamagedCopy| {
+        let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
+        let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
+        row.extend([text(node_name(&catalog, NodeId(of.node))), text(&of.detail)]);
+        Some(row)
+    };
+    Ok(placement.damaged.iter().filter_map(row).collect())
+}
+
+async fn ask_leader(catalog: &StatementCatalog) -> Result<(Vec<wire::NodeStatus>, wire::PlacementStatus), Refusal> {
+    let status = catalog.maintenance.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
+    Ok((status.nodes, status.placement.ok_or_else(|| Refusal::Unavailable("the meta group has no leader".to_owned()))?))
+}
+
+/// The live nodes that surely have all acknowledged rows of a chunk.
+fn live_copies(catalog: &StatementCatalog, chunk: &Chunk) -> Vec<NodeId> {
+    let lives = |id: NodeId| catalog.view.node(id).is_some_and(|node| node.state == NodeState::Live);
+    chunk.in_sync.iter().copied().filter(|node| lives(*node) && !chunk.suspects.contains(node)).collect()
+}
+
+fn names(catalog: &StatementCatalog, nodes: &[impl Into<NodeId> + Copy]) -> ScalarValue {
+    texts(nodes.iter().map(|node| node_name(catalog, (*node).into())))
+}
+
+fn list() -> SqlType {
+    SqlType::Array(Box::new(Text))
+}

@@ -1,0 +1,378 @@
+//! Functions about whole chunks, which ask data nodes: `compress_chunk`, `decompress_chunk`, `recompress_chunk`,
+//! `hypertable_size`, `approximate_row_count`. They are asynchronous functions, and may occur anywhere in a plan.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, PoisonError};
+
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringArray};
+use arrow::datatypes::{DataType, Int32Type, Int64Type, UInt32Type};
+use async_trait::async_trait;
+use datafusion::common::{Result, internal_err};
+use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
+use datafusion::logical_expr::{
+    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::{ChunkSizes, Maintenance};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+use meridian_planner_base::outcome::Notice;
+use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_syntax::calls::{hidden_name, no_such_function};
+use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::sqlstate::{
+    DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
+    READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
+use meridian_proto::{ChunkId, SqlType};
+
+use crate::relation::{Relation, qualified_chunk_name};
+use crate::statement_catalog::StatementCatalog;
+use crate::system::StatementObjects;
+
+/// Number of chunks that a statement rewrites at the same time. Consecutive chunks are mostly on different shards.
+const CHUNKS_AT_A_TIME: usize = 8;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Maintain(MaintenanceCall),
+    HypertableSize,
+    /// `pg_table_size` or a similar function, by name.
+    RelationSize(&'static str),
+    ApproximateRowCount,
+}
+
+/// Functions that return the size of any relation. Indexes are part of the chunks' files, so all of these return the
+/// same number.
+const RELATION_SIZES: [&str; 3] = ["pg_relation_size", "pg_table_size", "pg_total_relation_size"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum MaintenanceCall {
+    Compress,
+    Decompress,
+    Recompress,
+}
+
+/// The function of that name for a statement; `None` for other names.
+pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    let kind = match name {
+        "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
+        "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
+        "hypertable_size" => Kind::HypertableSize,
+        "approximate_row_count" => Kind::ApproximateRowCount,
+        _ if RELATION_SIZES.contains(&name) => Kind::RelationSize(RELATION_SIZES.into_iter().find(|n| *n == name)?),
+        _ if name == hidden_name("recompress_chunk") => Kind::Maintain(MaintenanceCall::Recompress),
+        _ => return None,
+    };
+    let arguments = (1..=kind.parameters()).map(TypeSignature::Any).collect();
+    let signature = Signature::one_of(arguments, Volatility::Volatile);
+    let call = Arc::new(Call { kind, catalog: catalog.clone(), environment: Arc::clone(environment) });
+    let function = ChunkFunction { call, signature };
+    Some(Arc::new(AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf()))
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Maintain(MaintenanceCall::Compress) => "compress_chunk",
+            Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
+            Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
+            Self::HypertableSize => "hypertable_size",
+            Self::RelationSize(name) => name,
+            Self::ApproximateRowCount => "approximate_row_count",
+        }
+    }
+
+    fn parameters(self) -> usize {
+        if matches!(self, Self::Maintain(_)) { 2 } else { 1 }
+    }
+}
+
+#[derive(Debug)]
+struct ChunkFunction {
+    call: Arc<Call>,
+    signature: Signature,
+}
+
+impl PartialEq for ChunkFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.call.kind == other.call.kind && Arc::ptr_eq(&self.call.environment, &other.call.environment)
+    }
+}
+
+impl Eq for ChunkFunction {}
+
+impl Hash for ChunkFunction {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.call.kind.hash(state);
+    }
+}
+
+impl ScalarUDFImpl for ChunkFunction {
+    fn name(&self) -> &str {
+        self.call.kind.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        // A `regclass` arrives as a text or an OID. A parameter without a type becomes a text.
+        let is_relation = |t: &DataType| {
+            use DataType::{Int32, Int64, Null, UInt32, Utf8, Utf8View};
+            matches!(t, Utf8 | Utf8View | Int32 | Int64 | UInt32 | Null)
+        };
+        let is_flag = |t: &DataType| matches!(t, DataType::Boolean | DataType::Utf8 | DataType::Null);
+        let fit = types.first().is_some_and(is_relation) && types.iter().skip(1).all(is_flag);
+        if !fit {
+            let name =
+                |t: &DataType| SqlType::of_arrow(t).map_or_else(|| t.to_string(), |sql_type| base_name(&sql_type));
+            let names: Vec<_> = types.iter().map(name).collect();
+            return Err(external(no_such_function(self.name(), &names.join(", "))));
+        }
+        Ok(if matches!(self.call.kind, Kind::Maintain(_)) { DataType::Utf8 } else { DataType::Int64 })
+    }
+
+    fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("{} runs asynchronously", self.name())
+    }
+}
+
+fn base_name(sql_type: &SqlType) -> String {
+    if matches!(sql_type, SqlType::Numeric(_)) { "numeric".to_owned() } else { sql_type.to_string() }
+}
+
+#[async_trait]
+impl AsyncScalarUDFImpl for ChunkFunction {
+    /// Handles rows in order, several at a time. The first error ends the call. Chunks that were rewritten before it
+    /// stay rewritten.
+    async fn invoke_async_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let calls = rows_of(&args)?.into_iter().map(|row| Arc::clone(&self.call).run(row));
+        let answers: Vec<Answer> =
+            stream::iter(calls).buffered(CHUNKS_AT_A_TIME).try_collect().await.map_err(external)?;
+        let array: ArrayRef = match self.call.kind {
+            Kind::Maintain(_) => Arc::new(answers.into_iter().map(Answer::name).collect::<StringArray>()),
+            _ => Arc::new(answers.into_iter().map(Answer::count).collect::<Int64Array>()),
+        };
+        Ok(ColumnarValue::Array(array))
+    }
+}
+
+/// The arguments of one row: relation and flag, or `None` if one of them is NULL.
+type Arguments = Option<(String, bool)>;
+
+fn rows_of(args: &ScalarFunctionArgs) -> Result<Vec<Arguments>> {
+    let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
+    let row = |row: usize| -> Result<Arguments> {
+        // The functions are STRICT: a NULL argument gives NULL.
+        if columns.iter().any(|column| column.is_null(row) || column.data_type().is_null()) {
+            return Ok(None);
+        }
+        let flag = columns.get(1).map(|column| flag_at(column, row)).transpose()?;
+        Ok(relation_at(&columns[0], row).map(|relation| (relation, flag.unwrap_or(false))))
+    };
+    (0..args.number_rows).map(row).collect()
+}
+
+fn relation_at(column: &ArrayRef, row: usize) -> Option<String> {
+    Some(match column.data_type() {
+        DataType::Utf8 => column.as_string::<i32>().value(row).to_owned(),
+        DataType::Utf8View => column.as_string_view().value(row).to_owned(),
+        DataType::Int32 => column.as_primitive::<Int32Type>().value(row).to_string(),
+        DataType::Int64 => column.as_primitive::<Int64Type>().value(row).to_string(),
+        DataType::UInt32 => column.as_primitive::<UInt32Type>().value(row).to_string(),
+        _ => return None,
+    })
+}
+
+fn flag_at(column: &ArrayRef, row: usize) -> Result<bool> {
+    if let Some(flags) = column.as_boolean_opt() {
+        return Ok(flags.value(row));
+    }
+    let text = column.as_string_opt::<i32>().map(|texts| texts.value(row)).unwrap_or_default();
+    match text.trim().to_ascii_lowercase().as_str() {
+        "t" | "true" | "on" | "yes" | "1" => Ok(true),
+        "f" | "false" | "off" | "no" | "0" => Ok(false),
+        _ => Err(external(SqlError::new(
+            INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type boolean: \"{text}\""),
+        ))),
+    }
+}
+
+enum Answer {
+    Null,
+    Name(String),
+    Count(u64),
+}
+
+impl Answer {
+    fn name(self) -> Option<String> {
+        if let Self::Name(name) = self { Some(name) } else { None }
+    }
+
+    fn count(self) -> Option<i64> {
+        if let Self::Count(count) = self { Some(i64::try_from(count).unwrap_or(i64::MAX)) } else { None }
+    }
+}
+
+/// A function of one statement.
+#[derive(Debug)]
+struct Call {
+    kind: Kind,
+    catalog: StatementCatalog,
+    environment: Arc<Environment>,
+}
+
+impl Call {
+    async fn run(self: Arc<Self>, arguments: Arguments) -> Result<Answer, SqlError> {
+        let Some((relation, flag)) = arguments else { return Ok(Answer::Null) };
+        match self.kind {
+            Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flag).await,
+            Kind::HypertableSize => self.hypertable_size(&relation).await,
+            Kind::RelationSize(_) => self.relation_size(&relation).await,
+            Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
+        }
+    }
+
+    async fn maintain(
+        &self,
+        maintenance: MaintenanceCall,
+        relation: &str,
+        is_lenient: bool,
+    ) -> Result<Answer, SqlError> {
+        if self.environment.read_only {
+            let message = format!("cannot execute {}() in a read-only transaction", self.kind.name());
+            return Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, message));
+        }
+        let relation = self.catalog.relation(relation)?;
+        let Relation::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
+        self.catalog.check_table_owner(table)?;
+        match maintenance {
+            MaintenanceCall::Compress => self.compress(table, chunk, is_lenient).await,
+            MaintenanceCall::Decompress => self.decompress(table, chunk, is_lenient).await,
+            MaintenanceCall::Recompress => self.recompress(table, chunk, is_lenient).await,
+        }
+    }
+
+    async fn compress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
+        check_enabled(table)?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Compress).await?;
+        if !maintained.changed {
+            let message = format!("chunk \"{}\" is already compressed", name_of(table, chunk).name());
+            self.tell(DUPLICATE_OBJECT, message, if_not_compressed)?;
+        }
+        Ok(chunk_answer(table, chunk))
+    }
+
+    async fn decompress(&self, table: &Table, chunk: &Chunk, if_compressed: bool) -> Result<Answer, SqlError> {
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Decompress).await?;
+        if maintained.changed {
+            return Ok(chunk_answer(table, chunk));
+        }
+        let message = format!("chunk \"{}\" is not compressed", name_of(table, chunk).name());
+        self.tell(OBJECT_NOT_IN_PREREQUISITE_STATE, message, if_compressed)?;
+        Ok(Answer::Null)
+    }
+
+    async fn recompress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
+        check_enabled(table)?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Recompress).await?;
+        if !maintained.was_compressed {
+            return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
+        }
+        if !maintained.changed {
+            let message = format!("nothing to recompress in chunk \"{}\"", name_of(table, chunk).name());
+            let sqlstate = if if_not_compressed { SUCCESSFUL_COMPLETION } else { RAISE_EXCEPTION };
+            self.tell(sqlstate, message, if_not_compressed)?;
+        }
+        Ok(Answer::Null)
+    }
+
+    /// Reports a message as a notice or as an error.
+    fn tell(&self, sqlstate: &str, message: String, as_notice: bool) -> Result<(), SqlError> {
+        if !as_notice {
+            return Err(SqlError::new(sqlstate, message));
+        }
+        let notice = Notice { severity: "NOTICE", sqlstate: sqlstate.to_owned(), message, hint: None };
+        self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        Ok(())
+    }
+
+    /// The size of a hypertable. NULL for other relations, as in TimescaleDB, which sums over no rows then.
+    async fn hypertable_size(&self, relation: &str) -> Result<Answer, SqlError> {
+        match self.catalog.relation(relation)? {
+            Relation::Table(table) if table.hypertable().is_some() => {
+                let sizes = self.catalog.sizes_of(&table).await?;
+                Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
+            }
+            _ => Ok(Answer::Null),
+        }
+    }
+
+    /// The size of any relation: 0 for a catalog, NULL for an unknown OID.
+    async fn relation_size(&self, relation: &str) -> Result<Answer, SqlError> {
+        let sizes = match self.catalog.relation(relation) {
+            Ok(Relation::Table(table)) => self.catalog.sizes_of(&table).await?,
+            Ok(Relation::Chunk(_, chunk)) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
+            Err(error) => {
+                let objects = StatementObjects::new(self.catalog.clone());
+                let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
+                let is_there = objects.name(CatalogType::Regclass, oid)?.is_some();
+                return Ok(if is_there { Answer::Count(0) } else { Answer::Null });
+            }
+        };
+        Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
+    }
+
+    async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {
+        let sizes = match self.catalog.relation(relation)? {
+            Relation::Table(table) => self.catalog.sizes_of(&table).await?,
+            Relation::Chunk(_, chunk) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
+        };
+        Ok(Answer::Count(sizes.values().map(|sizes| sizes.rows).sum()))
+    }
+}
+
+impl StatementCatalog {
+    /// The sizes of a table's chunks.
+    pub async fn sizes_of(&self, table: &Table) -> Result<BTreeMap<ChunkId, ChunkSizes>, SqlError> {
+        let chunks: Vec<_> = self.chunks_of(table).iter().map(|chunk| chunk.id).collect();
+        if chunks.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        Ok(self.maintenance.sizes(chunks).await?)
+    }
+}
+
+fn name_of(table: &Table, chunk: &Chunk) -> Relation {
+    Relation::Chunk(Arc::new(table.clone()), Arc::new(chunk.clone()))
+}
+
+fn chunk_answer(table: &Table, chunk: &Chunk) -> Answer {
+    table.hypertable().map_or(Answer::Null, |h| Answer::Name(qualified_chunk_name(h, chunk.id)))
+}
+
+fn check_enabled(table: &Table) -> Result<(), SqlError> {
+    if table.hypertable().is_some_and(|hypertable| hypertable.compression.is_some()) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("compression not enabled on \"{}\"", table.name))
+        .with_detail(
+            "It is not possible to compress chunks on a hypertable or continuous aggregate that does not have \
+             compression enabled.",
+        )
+        .with_hint("Enable compression using ALTER TABLE/MATERIALIZED VIEW with the timescaledb.compress option."))
+}
+
+fn not_a_chunk(relation: &Relation) -> SqlError {
+    let schema = match relation {
+        Relation::Table(table) => &table.namespace,
+        Relation::Chunk(..) => crate::relation::INTERNAL,
+    };
+    let detail = format!("schema_name: {schema}, table_name: {}", relation.name());
+    SqlError::new(UNDEFINED_OBJECT, "chunk not found").with_detail(detail)
+}

@@ -1,0 +1,202 @@
+//! `to_jsonb`: converts any value to a jsonb. Numbers, booleans and arrays become their JSON counterparts. Times are
+//! written as in XML Schema. All other values become strings of their usual text.
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{DataType, FieldRef};
+use bytes::BytesMut;
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use meridian_hyperfunctions::properties::Properties;
+use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_planner_base::errors::external;
+use meridian_proto::SqlType;
+
+/// `to_jsonb(value)` for a value of `sql_type`.
+pub(crate) fn to_json(value: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
+    let signature = Signature::any(1, Volatility::Immutable);
+    ScalarUDF::from(ToJson { sql_type, format: Arc::clone(format), signature }).call(vec![value])
+}
+
+#[derive(Debug)]
+pub(crate) struct ToJson {
+    sql_type: SqlType,
+    format: Arc<Format>,
+    signature: Signature,
+}
+
+impl PartialEq for ToJson {
+    fn eq(&self, other: &Self) -> bool {
+        self.sql_type == other.sql_type && self.format == other.format
+    }
+}
+
+impl Eq for ToJson {}
+
+impl Hash for ToJson {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.sql_type.hash(state);
+    }
+}
+
+impl Properties for ToJson {
+    fn is_total(&self) -> bool {
+        true
+    }
+
+    fn is_lasting(&self) -> bool {
+        true
+    }
+}
+
+impl ScalarUDFImpl for ToJson {
+    fn name(&self) -> &'static str {
+        "to_json"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
+    }
+
+    fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
+        Ok(Arc::new(SqlType::Jsonb.field(self.name(), true)))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let [argument] = args.args.as_slice() else { return internal_err!("to_json takes one value") };
+        let whole = matches!(argument, ColumnarValue::Scalar(_));
+        let array = argument.to_array(if whole { 1 } else { args.number_rows })?;
+        let values = Values::new(&self.sql_type, &array, &self.format);
+        let mut builder = ColumnBuilder::new(&SqlType::Jsonb, array.len());
+        let mut text = String::new();
+        for row in 0..array.len() {
+            if array.is_null(row) {
+                builder.push_null();
+                continue;
+            }
+            text.clear();
+            values.write(row, &mut text);
+            // `push_text` normalizes the JSON, since a float may have an exponent.
+            builder.push_text(text.as_bytes(), &self.format).map_err(external)?;
+        }
+        let result = builder.finish();
+        if whole {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
+    }
+}
+
+/// An array whose values are written as JSON.
+enum Values {
+    /// Finite numbers, and jsonb.
+    Plain(Encoder),
+    Booleans(Encoder),
+    Strings(Encoder),
+    Times(Encoder),
+    Lists(OffsetBuffer<i32>, Box<Values>),
+}
+
+impl Values {
+    fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+        use SqlType::{Array, Bool, Float4, Float8, Int2, Int4, Int8, Jsonb, Numeric, Timestamp, Timestamptz};
+        if let (Array(element), Some(lists)) = (sql_type, array.as_list_opt::<i32>()) {
+            return Self::Lists(lists.offsets().clone(), Box::new(Self::new(element, lists.values(), format)));
+        }
+        let encoder = Encoder::new(sql_type, array, format);
+        match sql_type {
+            Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_) | Jsonb => Self::Plain(encoder),
+            Bool => Self::Booleans(encoder),
+            Timestamp | Timestamptz => Self::Times(encoder),
+            _ => Self::Strings(encoder),
+        }
+    }
+
+    fn write(&self, row: usize, out: &mut String) {
+        let (Self::Plain(encoder) | Self::Booleans(encoder) | Self::Strings(encoder) | Self::Times(encoder)) = self
+        else {
+            return self.write_list(row, out);
+        };
+        if encoder.is_null(row) {
+            return out.push_str("null");
+        }
+        let mut bytes = BytesMut::new();
+        encoder.text(row, &mut bytes);
+        let text = String::from_utf8_lossy(&bytes);
+        match self {
+            Self::Booleans(_) => out.push_str(if text == "t" { "true" } else { "false" }),
+            Self::Plain(_) if !matches!(&*text, "NaN" | "Infinity" | "-Infinity") => out.push_str(&text),
+            Self::Times(_) => out.push_str(&quoted(&xml_time(&text))),
+            _ => out.push_str(&quoted(&text)),
+        }
+    }
+
+    fn write_list(&self, row: usize, out: &mut String) {
+        let Self::Lists(offsets, elements) = self else { return };
+        out.push('[');
+        for (place, element) in (offsets[row]..offsets[row + 1]).enumerate() {
+            out.push_str(if place > 0 { ", " } else { "" });
+            elements.write(element as usize, out);
+        }
+        out.push(']');
+    }
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// Writes a time as in XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
+fn xml_time(text: &str) -> String {
+    let (time, era) = match text.strip_suffix(" BC") {
+        Some(time) => (time, " BC"),
+        None => (text, ""),
+    };
+    let Some((date, clock)) = time.split_once(' ') else { return text.to_owned() };
+    let has_hours_only = clock.rfind(['+', '-']).is_some_and(|sign| clock.len() - sign == 3);
+    format!("{date}T{clock}{}{era}", if has_hours_only { ":00" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{Float64Array, ListArray, StringArray};
+    use arrow::datatypes::Int32Type;
+
+    use super::*;
+
+    fn written(sql_type: &SqlType, array: ArrayRef) -> Vec<String> {
+        let values = Values::new(sql_type, &array, &Format::default());
+        let one = |row| {
+            let mut text = String::new();
+            values.write(row, &mut text);
+            text
+        };
+        (0..array.len()).map(one).collect()
+    }
+
+    #[test]
+    fn values_are_written_as_json() {
+        let floats = Float64Array::from(vec![Some(1.5), Some(f64::NAN), None]);
+        assert_eq!(written(&SqlType::Float8, Arc::new(floats)), ["1.5", "\"NaN\"", "null"]);
+        let lists = ListArray::from_iter_primitive::<Int32Type, _, _>([Some([Some(1), None])]);
+        assert_eq!(written(&SqlType::Array(Box::new(SqlType::Int4)), Arc::new(lists)), ["[1, null]"]);
+        assert_eq!(written(&SqlType::Text, Arc::new(StringArray::from(vec!["a\"b"]))), ["\"a\\\"b\""]);
+    }
+
+    #[test]
+    fn times_are_those_of_xml() {
+        assert_eq!(xml_time("2024-01-02 03:04:05.6+01"), "2024-01-02T03:04:05.6+01:00");
+        assert_eq!(xml_time("2024-01-02 03:04:05-05:30"), "2024-01-02T03:04:05-05:30");
+        assert_eq!(xml_time("0044-03-15 00:00:00 BC"), "0044-03-15T00:00:00 BC");
+        assert_eq!(xml_time("infinity"), "infinity");
+    }
+}

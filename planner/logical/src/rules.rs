@@ -1,0 +1,15 @@
+//! Rules that change the shape of a logical plan: decorrelation, and our additions to DataFusion's optimizer.
+
+pub(crate) mod long_lists;
+pub(crate) mod awaited_sorts;
+pub(crate) mod effects;
+pub(crate) mod sorted_inputs;
+pub(crate) mod decorrelate;
+pub(crate) mod dependencies;
+mod group_conditions;
+pub(crate) mod multisets;
+pub(crate) mod null_keys;
+pub(crate) mod optimizer;
+pub(crate) mod guards;
+pub(crate) mod lateral_sets;
+pub(crate) mod subqueries;

@@ -1,0 +1,335 @@
+//! Turns subqueries that name columns of the query around them (correlated subqueries) into joins.
+//!
+//! DataFusion does that for plain subqueries (`plain`). All others are converted in one general way. First the rows
+//! that a subquery refers to are computed once (`outer_rows`). Then the subquery is evaluated for all values at once
+//! that its outer columns have in those rows (`push`). Last, its rows are joined to the outer rows by these values.
+//! This rewrite is right for every subquery whose operators `push` knows, and takes one more join than `plain`.
+
+mod scope;
+mod outer_rows;
+mod plain;
+mod push;
+mod results;
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, ExprSchema, JoinConstraint, JoinType, NullEquality, Result};
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection};
+use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
+
+use self::outer_rows::{Names, OuterRows};
+use self::plain::{Conditions, is_left_to_datafusion, is_plain};
+use self::push::{Domain, named};
+use self::results::Results;
+use self::scope::{OuterColumn, as_outer, has_subquery, outer_columns, subquery_of};
+
+/// Runs after all other analyzer rules, so that the types of its joins are final.
+#[derive(Debug)]
+pub(crate) struct Decorrelate;
+
+impl AnalyzerRule for Decorrelate {
+    fn name(&self) -> &str {
+        "subqueries_as_joins"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
+        if !may_change(&plan)? {
+            return Ok(plan);
+        }
+        let plan = Walk::default().plan(plan)?;
+        plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
+    }
+}
+
+/// Whether a plan has subqueries, in expressions or after LATERAL.
+fn may_change(plan: &LogicalPlan) -> Result<bool> {
+    let mut found = false;
+    plan.apply(|node| {
+        found |= matches!(node, LogicalPlan::Subquery(_));
+        node.apply_exprs(|expr| {
+            found |= has_subquery(expr);
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    })?;
+    Ok(found)
+}
+
+#[derive(Default)]
+struct Walk {
+    names: Names,
+}
+
+impl Walk {
+    fn plan(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        let plan = self.node(plan)?;
+        let plan = plan.map_nested(|subquery| {
+            if outer_columns(&subquery)?.is_empty() {
+                return self.plan(subquery).map(Transformed::yes);
+            }
+            // DataFusion turns this subquery into a join itself.
+            Ok(Transformed::no(subquery))
+        })?;
+        plan.data.map_children(|child| self.plan(without_idle_lateral(child)?).map(Transformed::yes)).data()
+    }
+
+    /// Replaces the subqueries of this operator that are not plain. Operators below it are unchanged.
+    fn node(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        if let LogicalPlan::Join(join) = plan {
+            return self.join(join);
+        }
+        let (mut has_any, mut is_nested) = (false, false);
+        plan.apply_exprs(|expr| {
+            has_any |= has_subquery(expr);
+            is_nested |= expr.exists(|expr| Ok(operand_of(expr).is_some_and(has_subquery)))?;
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        match plan {
+            plan if !has_any => Ok(plan),
+            plan if is_nested => self.lift(plan, |expr| operand_of(expr).is_some_and(has_subquery)),
+            LogicalPlan::Filter(filter) => self.filter(filter),
+            LogicalPlan::Projection(projection) => self.projection(projection),
+            LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) | LogicalPlan::Window(_) | LogicalPlan::Distinct(_) => {
+                self.lift(plan, |_| false)
+            }
+            plan => Ok(plan),
+        }
+    }
+
+    /// Moves subqueries into a projection below the operator. Where `goes_inside` is true for an expression, the
+    /// expression itself stays, and only the subqueries of its operands move.
+    fn lift(&self, plan: LogicalPlan, goes_inside: impl Fn(&Expr) -> bool) -> Result<LogicalPlan> {
+        let schema = Arc::clone(plan.schema());
+        let mut lifted = Vec::new();
+        let names = NamePreserver::new(&plan);
+        let plan = plan.map_exprs(|expr| {
+            let name = names.save(&expr);
+            let expr = self.take_subqueries(expr, &goes_inside, &mut lifted)?;
+            Ok(Transformed::yes(name.restore(expr)))
+        })?;
+        let plan = plan.data.map_children(|input| beside_columns(input, lifted.clone()).map(Transformed::yes))?;
+        select(plan.data.recompute_schema()?, &schema)
+    }
+
+    fn take_subqueries(
+        &self,
+        expr: Expr,
+        goes_inside: &impl Fn(&Expr) -> bool,
+        lifted: &mut Vec<Expr>,
+    ) -> Result<Expr> {
+        let taken = expr.transform_down(|expr| {
+            if subquery_of(&expr).is_none() || goes_inside(&expr) {
+                return Ok(Transformed::no(expr));
+            }
+            let name = self.names.next("value");
+            lifted.push(expr.alias(&name));
+            Ok(Transformed::new(Expr::Column(Column::new_unqualified(name)), true, TreeNodeRecursion::Jump))
+        });
+        taken.data()
+    }
+
+    fn filter(&self, filter: Filter) -> Result<LogicalPlan> {
+        let schema = Arc::clone(filter.input.schema());
+        let (mut ours, mut others, mut simple) = (Vec::new(), Vec::new(), Vec::new());
+        for term in split_conjunction_owned(filter.predicate.clone()) {
+            let terms = match (has_subquery(&term), is_ours(&term)?) {
+                (_, true) => &mut ours,
+                (true, false) => &mut others,
+                (false, false) => &mut simple,
+            };
+            terms.push(term);
+        }
+        if ours.is_empty() {
+            return Ok(LogicalPlan::Filter(filter));
+        }
+        // Simple conditions come first, so that subqueries are not evaluated for rows that those drop.
+        let input = filtered(Arc::unwrap_or_clone(filter.input), simple)?;
+        let rows = OuterRows::new(input, &columns_of_all(&ours, &schema)?, &self.names)?;
+        let mut results = Results::new(&rows);
+        for term in ours {
+            others.push(results.condition(term)?);
+        }
+        let plan = select(filtered(results.finish(), others)?, &schema)?;
+        rows.finish(plan)
+    }
+
+    fn projection(&self, projection: Projection) -> Result<LogicalPlan> {
+        let mut ours = false;
+        for expr in &projection.expr {
+            ours |= is_ours(expr)?;
+        }
+        if !ours {
+            return Ok(LogicalPlan::Projection(projection));
+        }
+        let columns = columns_of_all(&projection.expr, projection.input.schema())?;
+        let rows = OuterRows::new(Arc::unwrap_or_clone(projection.input), &columns, &self.names)?;
+        let mut results = Results::new(&rows);
+        let exprs = projection.expr.into_iter().map(|expr| results.value(expr)).collect::<Result<Vec<_>>>()?;
+        let columns = named(exprs, &projection.schema).collect::<Vec<_>>();
+        let plan = LogicalPlanBuilder::from(results.finish()).project(columns)?.build()?;
+        rows.finish(plan)
+    }
+
+    fn join(&self, join: Join) -> Result<LogicalPlan> {
+        if join.filter.as_ref().is_some_and(has_subquery) {
+            return self.join_with_subqueries(join);
+        }
+        let columns = outer_columns(&join.right)?;
+        if columns.is_empty() || is_plain(&join.right, Conditions::Any)? {
+            return Ok(LogicalPlan::Join(join));
+        }
+        // LATERAL: the right side is a subquery that returns rows.
+        let schema = Arc::clone(&join.schema);
+        let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, &self.names)?;
+        let domain = Domain::new(&rows, &join.right)?;
+        let pushed = domain.push(&join.right)?;
+        let equal = join.on.into_iter().map(|(left, right)| left.eq(right));
+        let conditions = domain.matches(&domain.outer_keys(), &pushed.keys).into_iter().chain(equal).chain(join.filter);
+        let joined = LogicalPlanBuilder::from(rows.scan()).join_on(pushed.plan, join.join_type, conditions)?.build()?;
+        let plan = select(joined, &schema)?;
+        rows.finish(plan)
+    }
+
+    /// Conditions of an inner join can be checked after it. Conditions of an outer join decide which rows have
+    /// partners. So their subqueries are evaluated first, on the side whose columns they name.
+    fn join_with_subqueries(&self, join: Join) -> Result<LogicalPlan> {
+        let Some(condition) = join.filter else { return Ok(LogicalPlan::Join(join)) };
+        let schema = Arc::clone(&join.schema);
+        let (left, right) = (Arc::unwrap_or_clone(join.left), Arc::unwrap_or_clone(join.right));
+        if join.join_type == JoinType::Inner {
+            let joined = rejoined(left, right, join.on, None, JoinType::Inner)?;
+            return self.node(LogicalPlan::Filter(Filter::try_new(condition, Arc::new(joined))?));
+        }
+        if join.join_type == JoinType::Left && !outer_columns(&right)?.is_empty() {
+            // A LATERAL side sees the left row, so it can check the condition itself.
+            let right = filtered(right, vec![as_outer(condition, left.schema())?])?;
+            return self.node(rejoined(left, right, join.on, None, JoinType::Left)?);
+        }
+        let (mut of_left, mut of_right, mut names_both) = (Vec::new(), Vec::new(), false);
+        let lifted = condition.clone().transform_down(|expr| {
+            if subquery_of(&expr).is_none() {
+                return Ok(Transformed::no(expr));
+            }
+            let columns = columns_of_all(std::slice::from_ref(&expr), &schema)?;
+            let is_in = |schema: &DFSchema| columns.iter().all(|(column, _)| schema.has_column(column));
+            let side = if is_in(left.schema()) { &mut of_left } else { &mut of_right };
+            names_both |= !is_in(left.schema()) && !is_in(right.schema());
+            let name = self.names.next("value");
+            side.push(expr.alias(&name));
+            Ok(Transformed::new(Expr::Column(Column::new_unqualified(name)), true, TreeNodeRecursion::Jump))
+        })?;
+        if names_both {
+            return self.join_by_partners(left, right, join.on, condition, join.join_type, &schema);
+        }
+        let (left, right) = (beside_columns(left, of_left)?, beside_columns(right, of_right)?);
+        select(rejoined(left, right, join.on, Some(lifted.data), join.join_type)?, &schema)
+    }
+
+    /// An outer join whose condition has subqueries about rows of both sides. Rows are numbered, and an inner join
+    /// finds the numbers of the partners.
+    fn join_by_partners(
+        &self,
+        left: LogicalPlan,
+        right: LogicalPlan,
+        on: Vec<(Expr, Expr)>,
+        condition: Expr,
+        join_type: JoinType,
+        schema: &DFSchema,
+    ) -> Result<LogicalPlan> {
+        let (left, left_number) = OuterRows::numbered(left, &self.names)?;
+        let (right, right_number) = OuterRows::numbered(right, &self.names)?;
+        let (of_left, of_right) = (self.names.next("left"), self.names.next("right"));
+        let partners = rejoined(left.read(), right.read(), on, None, JoinType::Inner)?;
+        let numbers =
+            [Expr::Column(left_number.clone()).alias(&of_left), Expr::Column(right_number.clone()).alias(&of_right)];
+        let partners = LogicalPlanBuilder::from(partners).filter(condition)?.project(numbers)?;
+        let same =
+            |number: Column, partner: String| Expr::Column(number).eq(Expr::Column(Column::new_unqualified(partner)));
+        let keeps_right = matches!(join_type, JoinType::Right | JoinType::Full);
+        let inner_type = if keeps_right { JoinType::Right } else { JoinType::Inner };
+        let partners = partners.join_on(right.read(), inner_type, [same(right_number, of_right)])?.build()?;
+        let joined =
+            LogicalPlanBuilder::from(left.read()).join_on(partners, join_type, [same(left_number, of_left)])?;
+        right.finish(left.finish(select(joined.build()?, schema)?)?)
+    }
+}
+
+/// Removes the mark of LATERAL from a subquery that names no outer column. DataFusion would leave it in the plan.
+fn without_idle_lateral(plan: LogicalPlan) -> Result<LogicalPlan> {
+    match plan {
+        LogicalPlan::Subquery(lateral) if outer_columns(&lateral.subquery)?.is_empty() => {
+            Ok(Arc::unwrap_or_clone(lateral.subquery))
+        }
+        plan => Ok(plan),
+    }
+}
+
+fn rejoined(
+    left: LogicalPlan,
+    right: LogicalPlan,
+    on: Vec<(Expr, Expr)>,
+    filter: Option<Expr>,
+    join_type: JoinType,
+) -> Result<LogicalPlan> {
+    let equality = NullEquality::NullEqualsNothing;
+    let (left, right) = (Arc::new(left), Arc::new(right));
+    Ok(LogicalPlan::Join(Join::try_new(left, right, on, filter, join_type, JoinConstraint::On, equality, false)?))
+}
+
+/// The expression that is compared with a subquery's rows.
+fn operand_of(expr: &Expr) -> Option<&Expr> {
+    match expr {
+        Expr::InSubquery(InSubquery { expr, .. }) | Expr::SetComparison(SetComparison { expr, .. }) => Some(expr),
+        _ => None,
+    }
+}
+
+fn is_ours(expr: &Expr) -> Result<bool> {
+    expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))
+}
+
+/// The columns that the subqueries of these expressions need: columns that they name, and columns that their rows are
+/// compared with. `schema` describes the input of the expressions.
+fn columns_of_all(exprs: &[Expr], schema: &DFSchema) -> Result<Vec<OuterColumn>> {
+    let mut columns: Vec<OuterColumn> = Vec::new();
+    for expr in exprs {
+        expr.apply(|expr| {
+            if let Some(subquery) = subquery_of(expr) {
+                columns.extend(outer_columns(&subquery.subquery)?);
+            }
+            for column in operand_of(expr).into_iter().flat_map(Expr::column_refs) {
+                columns.push((column.clone(), Arc::clone(schema.field_from_column(column)?)));
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+    }
+    Ok(columns)
+}
+
+fn filtered(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
+    match conjunction(terms) {
+        Some(predicate) => Ok(LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(plan))?)),
+        None => Ok(plan),
+    }
+}
+
+/// Adds columns to the plan's output.
+fn beside_columns(plan: LogicalPlan, more: Vec<Expr>) -> Result<LogicalPlan> {
+    if more.is_empty() {
+        return Ok(plan);
+    }
+    let columns = plan.schema().iter().map(|field| Expr::Column(Column::from(field))).chain(more).collect::<Vec<_>>();
+    LogicalPlanBuilder::from(plan).project(columns)?.build()
+}
+
+/// Reduces the plan's output to the columns of `schema`.
+fn select(plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
+    let columns = schema.iter().map(|field| Expr::Column(Column::from(field))).collect::<Vec<_>>();
+    LogicalPlanBuilder::from(plan).project(columns)?.build()
+}

@@ -1,0 +1,285 @@
+//! Evaluates a subquery for all outer rows at once. Its plan is rewritten from the top, so that each operator works
+//! separately for each set of values of the outer columns. Those values, the keys, are added to the subquery's rows.
+
+mod aggregate;
+mod first_rows;
+mod join;
+mod recursive;
+
+use std::sync::Arc;
+
+use arrow::datatypes::FieldRef;
+use datafusion::common::{Column, DFSchema, DataFusionError, Result, TableReference};
+use datafusion::logical_expr::expr::Alias;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
+use datafusion::logical_expr::{
+    BinaryExpr, Distinct, DistinctOn, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder, MaterializedCte,
+    MaterializedCtePlan, Operator, Sort, SortExpr, Union, Unnest,
+};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+
+use self::recursive::WorkTable;
+use super::outer_rows::OuterRows;
+use super::scope::{OuterColumn, Replacer, has_subquery, outer_columns};
+
+/// A rewritten plan. Its output has the columns of the subquery, followed by the keys.
+pub(super) struct Pushed {
+    pub plan: LogicalPlan,
+    pub keys: Vec<Column>,
+}
+
+/// The sets of values that a subquery's outer columns have.
+pub(super) struct Domain<'a> {
+    rows: &'a OuterRows<'a>,
+    columns: Vec<OuterColumn>,
+    /// Set within the recursive term of WITH RECURSIVE.
+    work_table: Option<WorkTable>,
+}
+
+impl<'a> Domain<'a> {
+    pub(super) fn new(rows: &'a OuterRows<'a>, subquery: &LogicalPlan) -> Result<Self> {
+        Ok(Self { rows, columns: outer_columns(subquery)?, work_table: None })
+    }
+
+    /// The columns of the outer rows that correspond to the keys.
+    pub(super) fn outer_keys(&self) -> Vec<Column> {
+        let columns = self.columns.iter().map(|(column, _)| column.clone());
+        if self.columns.is_empty() {
+            Vec::new()
+        } else {
+            self.rows.number().cloned().into_iter().chain(columns).collect()
+        }
+    }
+
+    /// Conditions under which two rows have the same keys.
+    pub(super) fn matches(&self, left: &[Column], right: &[Column]) -> Vec<Expr> {
+        // The row number alone identifies the row.
+        let compared = if self.rows.number().is_some() { 1 } else { left.len() };
+        let same = |(left, right): (&Column, &Column)| {
+            let (left, right) = (Expr::Column(left.clone()), Expr::Column(right.clone()));
+            Expr::BinaryExpr(BinaryExpr::new(Box::new(left), Operator::IsNotDistinctFrom, Box::new(right)))
+        };
+        left.iter().zip(right).take(compared).map(same).collect()
+    }
+
+    /// The keys of all outer rows, without duplicates.
+    fn keys(&self) -> Result<Pushed> {
+        let outer = self.outer_keys();
+        let keys = self.new_keys();
+        let columns = outer.into_iter().zip(&keys).map(|(column, key)| Expr::Column(column).alias(&key.name));
+        let plan = LogicalPlanBuilder::from(self.rows.read()).project(columns)?;
+        let plan = if self.rows.number().is_some() { plan } else { plan.distinct()? };
+        Ok(Pushed { plan: plan.build()?, keys })
+    }
+
+    fn new_keys(&self) -> Vec<Column> {
+        let count = self.columns.len() + usize::from(self.rows.number().is_some());
+        (0..count).map(|_| Column::new_unqualified(self.rows.names.next("outer"))).collect()
+    }
+
+    fn names_outer(&self, plan: &LogicalPlan) -> Result<bool> {
+        let reads_keys = self.work_table.as_ref().is_some_and(|table| table.is_in(plan));
+        Ok(reads_keys || !outer_columns(plan)?.is_empty())
+    }
+
+    /// The key that has the values of an outer column.
+    fn key_of(&self, column: &Column, keys: &[Column]) -> Option<OuterColumn> {
+        let place = self.columns.iter().position(|(outer, _)| outer == column)?;
+        let (_, field) = &self.columns[place];
+        Some((keys[place + usize::from(self.rows.number().is_some())].clone(), Arc::clone(field)))
+    }
+
+    /// Replaces outer columns in an expression by the keys. `schema` describes the original input of the expression.
+    fn resolved(&self, expr: &Expr, keys: &[Column], schema: &DFSchema) -> Result<Expr> {
+        Replacer::new(&|column| self.key_of(column, keys)).expr(expr.clone(), schema)
+    }
+
+    fn all_resolved(&self, exprs: &[Expr], keys: &[Column], schema: &DFSchema) -> Result<Vec<Expr>> {
+        exprs.iter().map(|expr| self.resolved(expr, keys, schema)).collect()
+    }
+
+    fn sorts_resolved(&self, sorts: &[SortExpr], keys: &[Column], schema: &DFSchema) -> Result<Vec<SortExpr>> {
+        sorts.iter().map(|sort| Ok(sort.with_expr(self.resolved(&sort.expr, keys, schema)?))).collect()
+    }
+
+    /// Rewrites `plan` so that it returns its rows for each set of keys.
+    pub(super) fn push(&self, plan: &LogicalPlan) -> Result<Pushed> {
+        if !self.names_outer(plan)? {
+            return self.beside(plan);
+        }
+        match plan {
+            LogicalPlan::Filter(filter) => self.filter(filter),
+            LogicalPlan::Projection(projection) => {
+                let Pushed { plan: input, keys } = self.push(&projection.input)?;
+                let exprs = self.all_resolved(&projection.expr, &keys, projection.input.schema())?;
+                select(input, exprs, &projection.schema, keys)
+            }
+            LogicalPlan::Subquery(subquery) => self.push(&subquery.subquery),
+            LogicalPlan::SubqueryAlias(alias) => {
+                let input = self.push(&alias.input)?;
+                let columns = columns_of(alias.input.schema());
+                select(input.plan, columns, &alias.schema, input.keys)
+            }
+            LogicalPlan::Sort(sort) => {
+                let Pushed { plan: input, keys } = self.push(&sort.input)?;
+                let expr = self.sorts_resolved(&sort.expr, &keys, sort.input.schema())?;
+                let plan = LogicalPlan::Sort(Sort { expr, input: Arc::new(input), fetch: None });
+                match sort.fetch {
+                    None => Ok(Pushed { plan, keys }),
+                    Some(_) => Err(unsupported("a sort with a limit")),
+                }
+            }
+            LogicalPlan::Limit(limit) => self.limit(limit),
+            LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
+            LogicalPlan::Window(window) => self.window(window),
+            LogicalPlan::Distinct(Distinct::All(input)) => {
+                let Pushed { plan, keys } = self.push(input)?;
+                Ok(Pushed { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(plan))), keys })
+            }
+            LogicalPlan::Distinct(Distinct::On(distinct)) => self.distinct_on(distinct),
+            LogicalPlan::Join(join) => self.join(join),
+            LogicalPlan::Union(union) => self.union(union),
+            LogicalPlan::Unnest(unnest) => {
+                let Pushed { plan: input, keys } = self.push(&unnest.input)?;
+                let plan = Unnest::try_new(Arc::new(input), unnest.exec_columns.clone(), unnest.options.clone())?;
+                Ok(Pushed { plan: LogicalPlan::Unnest(plan), keys })
+            }
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) if !self.names_outer(&cte.cte)? => {
+                let Pushed { plan, keys } = self.push(&cte.continuation)?;
+                let cte = MaterializedCte::try_new(cte.id, cte.name.clone(), Arc::clone(&cte.cte), Arc::new(plan))?;
+                Ok(Pushed { plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)), keys })
+            }
+            LogicalPlan::RecursiveQuery(query) => self.recursive(query),
+            LogicalPlan::TableScan(scan) => match self.work_rows(scan)? {
+                Some(rows) => Ok(rows),
+                None => self.beside(plan),
+            },
+            other => Err(unsupported(&other.display().to_string())),
+        }
+    }
+
+    /// Joins all keys to a plan without outer columns, which has the same rows for every set of keys.
+    fn beside(&self, plan: &LogicalPlan) -> Result<Pushed> {
+        if self.columns.is_empty() {
+            return Ok(Pushed { plan: plan.clone(), keys: Vec::new() });
+        }
+        let Pushed { plan: rows, keys } = self.keys()?;
+        if let LogicalPlan::EmptyRelation(empty) = plan
+            && empty.produce_one_row
+            && empty.schema.fields().is_empty()
+        {
+            return Ok(Pushed { plan: rows, keys });
+        }
+        Ok(Pushed { plan: LogicalPlanBuilder::from(plan.clone()).cross_join(rows)?.build()?, keys })
+    }
+
+    fn filter(&self, filter: &Filter) -> Result<Pushed> {
+        if let Some(pushed) = self.filter_by_equalities(filter)? {
+            return Ok(pushed);
+        }
+        let Pushed { plan: input, keys } = self.push(&filter.input)?;
+        let predicate = self.resolved(&filter.predicate, &keys, filter.input.schema())?;
+        Ok(Pushed { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys })
+    }
+
+    /// Filters by `inner = outer`. The inner column then contains the key, so the outer rows need not be read.
+    fn filter_by_equalities(&self, filter: &Filter) -> Result<Option<Pushed>> {
+        if self.rows.number().is_some() || self.names_outer(&filter.input)? {
+            return Ok(None);
+        }
+        let schema = filter.input.schema();
+        let mut terms = split_conjunction(&filter.predicate);
+        let keys = self.new_keys();
+        let mut columns = columns_of(schema);
+        let mut filled = Vec::new();
+        for ((outer, field), key) in self.columns.iter().zip(&keys) {
+            let Some((place, inner)) = terms.iter().enumerate().find_map(|(place, term)| {
+                let inner = equal_to(term, outer)?;
+                (inner.get_type(schema).ok()? == *field.data_type()).then(|| (place, inner.clone()))
+            }) else {
+                return Ok(None);
+            };
+            terms.remove(place);
+            columns.push(inner.alias(&key.name));
+            filled.push(Expr::Column(key.clone()).is_not_null());
+        }
+        let rest = terms.into_iter().map(|term| self.resolved(term, &keys, schema)).collect::<Result<Vec<_>>>()?;
+        let input = LogicalPlanBuilder::from(Arc::clone(&filter.input)).project(columns)?.build()?;
+        let Some(predicate) = conjunction(filled.into_iter().chain(rest)) else { return Ok(None) };
+        Ok(Some(Pushed { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys }))
+    }
+
+    fn distinct_on(&self, distinct: &DistinctOn) -> Result<Pushed> {
+        let schema = distinct.input.schema();
+        let Pushed { plan: input, keys } = self.push(&distinct.input)?;
+        let on = self.all_resolved(&distinct.on_expr, &keys, schema)?;
+        let selected = self.all_resolved(&distinct.select_expr, &keys, schema)?;
+        let selected = named(selected, &distinct.schema).chain(key_columns(&keys)).collect();
+        let sorts = match &distinct.sort_expr {
+            Some(sorts) => sort_by_keys(&keys, self.sorts_resolved(sorts, &keys, schema)?),
+            None => sort_by_keys(&keys, Vec::new()),
+        };
+        let on = key_columns(&keys).chain(on).collect();
+        // Without ORDER BY the expressions of ON are not sorted either.
+        let sorts = distinct.sort_expr.is_some().then_some(sorts);
+        let plan = DistinctOn::try_new(on, selected, sorts, Arc::new(input))?;
+        Ok(Pushed { plan: LogicalPlan::Distinct(Distinct::On(plan)), keys })
+    }
+
+    fn union(&self, union: &Union) -> Result<Pushed> {
+        let mut inputs = Vec::with_capacity(union.inputs.len());
+        for input in &union.inputs {
+            inputs.push(Arc::new(self.push(input)?.plan));
+        }
+        let plan = LogicalPlan::Union(Union::try_new(inputs)?);
+        self.with_keys_behind(plan, union.schema.fields().len(), &union.schema)
+    }
+}
+
+/// The inner side of an equation with an outer column.
+fn equal_to<'a>(term: &'a Expr, outer: &Column) -> Option<&'a Expr> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = term else { return None };
+    let is_outer = |expr: &Expr| matches!(expr, Expr::OuterReferenceColumn(_, column) if column == outer);
+    let inner = match (is_outer(left), is_outer(right)) {
+        (true, false) => right,
+        (false, true) => left,
+        _ => return None,
+    };
+    (!inner.contains_outer() && !has_subquery(inner) && !inner.is_volatile()).then_some(inner.as_ref())
+}
+
+fn columns_of(schema: &DFSchema) -> Vec<Expr> {
+    schema.iter().map(|field| Expr::Column(Column::from(field))).collect()
+}
+
+fn key_columns(keys: &[Column]) -> impl Iterator<Item = Expr> {
+    keys.iter().cloned().map(Expr::Column)
+}
+
+fn sort_by_keys(keys: &[Column], sorts: Vec<SortExpr>) -> Vec<SortExpr> {
+    key_columns(keys).map(|key| key.sort(true, false)).chain(sorts).collect()
+}
+
+/// Gives the expressions the names of `schema`'s columns.
+pub(super) fn named(exprs: Vec<Expr>, schema: &DFSchema) -> impl Iterator<Item = Expr> {
+    let name = |(expr, (qualifier, field)): (Expr, (Option<&TableReference>, &FieldRef))| match expr {
+        Expr::Column(column) if column.relation.as_ref() == qualifier && column.name == *field.name() => {
+            Expr::Column(column)
+        }
+        Expr::Alias(Alias { expr, metadata: None, .. }) => expr.alias_qualified(qualifier.cloned(), field.name()),
+        expr => expr.alias_qualified(qualifier.cloned(), field.name()),
+    };
+    exprs.into_iter().zip(schema.iter()).map(name)
+}
+
+/// Projects to expressions with the names of `schema`, followed by the keys.
+fn select(input: LogicalPlan, exprs: Vec<Expr>, schema: &DFSchema, keys: Vec<Column>) -> Result<Pushed> {
+    let columns = named(exprs, schema).chain(key_columns(&keys)).collect::<Vec<_>>();
+    Ok(Pushed { plan: LogicalPlanBuilder::from(input).project(columns)?.build()?, keys })
+}
+
+fn unsupported(what: &str) -> DataFusionError {
+    let message = format!("a subquery that names columns of the query around it cannot have {what} here");
+    external(SqlError::unsupported(message))
+}

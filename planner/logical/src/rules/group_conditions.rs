@@ -1,0 +1,61 @@
+//! Keeps conditions on groups that name no key above the aggregate, and conditions that would grow where they are.
+//!
+//! DataFusion pushes a condition below the aggregate if all columns that it names are keys, which is also true if it
+//! names none. `SELECT count(*) FROM t HAVING random() > 2` returns no row. Below the aggregate the condition would
+//! only empty the input, and the query would return a row with a count of 0.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::Transformed;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
+use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+
+use crate::expansion::grows_below;
+
+#[derive(Debug, Default)]
+pub(crate) struct FilterPushDown(PushDownFilter);
+
+impl OptimizerRule for FilterPushDown {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let Some((conditions, input)) = conditions_of(&plan) else { return self.0.rewrite(plan, config) };
+        let is_aggregate = matches!(input.as_ref(), LogicalPlan::Aggregate(_));
+        let may_move =
+            |condition: &&Expr| (!is_aggregate || may_be_on_keys(condition)) && !grows_below(condition, input);
+        let (moving, others): (Vec<&Expr>, Vec<&Expr>) = conditions.into_iter().partition(may_move);
+        let Some(others) = conjunction(others.into_iter().cloned()) else { return self.0.rewrite(plan, config) };
+        let Some(moving) = conjunction(moving.into_iter().cloned()) else { return Ok(Transformed::no(plan)) };
+        let pushed = self.0.rewrite(LogicalPlan::Filter(Filter::new(moving, Arc::clone(input))), config)?;
+        Ok(pushed.update_data(|plan| LogicalPlan::Filter(Filter::new(others, Arc::new(plan)))))
+    }
+}
+
+/// The conditions of all adjacent filters above an aggregate or a projection. They are taken together, because
+/// DataFusion's rule would merge the filters.
+fn conditions_of(plan: &LogicalPlan) -> Option<(Vec<&Expr>, &Arc<LogicalPlan>)> {
+    let (mut plan, mut conditions) = (plan, Vec::new());
+    while let LogicalPlan::Filter(filter) = plan {
+        conditions.extend(split_conjunction(&filter.predicate));
+        if matches!(filter.input.as_ref(), LogicalPlan::Aggregate(_) | LogicalPlan::Projection(_)) {
+            return Some((conditions, &filter.input));
+        }
+        plan = &filter.input;
+    }
+    None
+}
+
+/// Whether a condition can be checked before the rows are grouped. A volatile condition must be evaluated once per
+/// group, not once per row.
+fn may_be_on_keys(condition: &Expr) -> bool {
+    !condition.column_refs().is_empty() && !condition.is_volatile()
+}

@@ -1,0 +1,151 @@
+//! Removes joins with LATERAL subqueries that read no table, which is how functions in FROM are planned. The rows of
+//! such a subquery are computed from the rows on its left. So its operators are put on top of the left side.
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::{Column, DFSchemaRef, Result, ScalarValue, TableReference};
+use datafusion::logical_expr::{EmptyRelation, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, SubqueryAlias};
+use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_planner_syntax::output_names::HIDDEN;
+
+#[derive(Debug)]
+pub(crate) struct LateralSets;
+
+impl AnalyzerRule for LateralSets {
+    fn name(&self) -> &str {
+        "lateral_sets"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
+        plan.transform_up_nested(|plan| match plan {
+            LogicalPlan::Join(join) => match without_join(&join)? {
+                Some(plan) => Ok(Transformed::yes(plan)),
+                None => Ok(Transformed::no(LogicalPlan::Join(join))),
+            },
+            plan => Ok(Transformed::no(plan)),
+        })
+        .data()
+    }
+}
+
+/// The join's rows without a join; `None` if the join has to stay.
+fn without_join(join: &Join) -> Result<Option<LogicalPlan>> {
+    let is_always = matches!(&join.filter, None | Some(Expr::Literal(ScalarValue::Boolean(Some(true)), _)));
+    // An outer join must return a row of NULLs where the subquery returns none.
+    if join.join_type != JoinType::Inner || !join.on.is_empty() || !is_lateral(&join.right) {
+        return Ok(None);
+    }
+    let left = Left::new(&join.left)?;
+    let Some(grafted) = left.graft(&join.right)? else { return Ok(None) };
+    let right = join.right.schema().columns().into_iter().map(Expr::Column);
+    let columns = left.restored().chain(right).collect::<Vec<_>>();
+    let mut plan = LogicalPlanBuilder::from(grafted).project(columns)?;
+    if let Some(filter) = join.filter.as_ref().filter(|_| !is_always) {
+        plan = plan.filter(filter.clone())?;
+    }
+    plan.build().map(Some)
+}
+
+fn is_lateral(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Subquery(_) => true,
+        LogicalPlan::SubqueryAlias(alias) => is_lateral(&alias.input),
+        _ => false,
+    }
+}
+
+/// The left side of a join. Its columns are renamed to names that no subquery can have.
+struct Left {
+    plan: LogicalPlan,
+    schema: DFSchemaRef,
+}
+
+impl Left {
+    fn new(plan: &Arc<LogicalPlan>) -> Result<Self> {
+        let schema = Arc::clone(plan.schema());
+        let columns = schema.columns().into_iter().enumerate();
+        let renamed = columns.map(|(index, column)| Expr::Column(column).alias(hidden_name(index)));
+        let plan = LogicalPlanBuilder::from(Arc::clone(plan)).project(renamed.collect::<Vec<_>>())?.build()?;
+        Ok(Self { plan, schema })
+    }
+
+    fn hidden(&self) -> impl Iterator<Item = Expr> + '_ {
+        (0..self.schema.fields().len()).map(|index| Expr::Column(Column::new_unqualified(hidden_name(index))))
+    }
+
+    /// The columns with their original names.
+    fn restored(&self) -> impl Iterator<Item = Expr> + '_ {
+        let own = self.schema.iter().map(|(qualifier, field)| (qualifier.cloned(), field.name().clone()));
+        self.hidden().zip(own).map(|(column, (qualifier, name))| column.alias_qualified(qualifier, name))
+    }
+
+    /// Rebuilds the subquery's operators on top of the left side, and keeps the left columns. `None` if the subquery
+    /// reads tables or has operators that cannot be moved.
+    fn graft(&self, plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+        let input = |plan: &Arc<LogicalPlan>| -> Result<Option<LogicalPlanBuilder>> {
+            Ok(self.graft(plan)?.map(LogicalPlanBuilder::from))
+        };
+        let grafted = match plan {
+            LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: true, .. }) => {
+                return Ok(Some(self.plan.clone()));
+            }
+            LogicalPlan::Subquery(subquery) => return self.graft(&subquery.subquery),
+            LogicalPlan::SubqueryAlias(SubqueryAlias { input: inner, alias, .. }) => {
+                let Some(builder) = input(inner)? else { return Ok(None) };
+                let columns = inner.schema().columns().into_iter().map(|column| requalified(column, alias));
+                builder.project(self.hidden().chain(columns).collect::<Vec<_>>())?
+            }
+            LogicalPlan::Projection(projection) => {
+                let Some(builder) = input(&projection.input)? else { return Ok(None) };
+                let Some(exprs) = self.bound_all(&projection.expr)? else { return Ok(None) };
+                builder.project(self.hidden().chain(exprs).collect::<Vec<_>>())?
+            }
+            LogicalPlan::Filter(filter) => {
+                let Some(builder) = input(&filter.input)? else { return Ok(None) };
+                let Some(predicate) = self.bound(&filter.predicate)? else { return Ok(None) };
+                builder.filter(predicate)?
+            }
+            LogicalPlan::Unnest(unnest) => {
+                let Some(builder) = input(&unnest.input)? else { return Ok(None) };
+                builder.unnest_columns_with_options(unnest.exec_columns.clone(), unnest.options.clone())?
+            }
+            _ => return Ok(None),
+        };
+        grafted.build().map(Some)
+    }
+
+    fn bound_all(&self, exprs: &[Expr]) -> Result<Option<Vec<Expr>>> {
+        exprs.iter().map(|expr| self.bound(expr)).collect()
+    }
+
+    /// Replaces references to the left side by its columns. `None` if the expression has a subquery.
+    fn bound(&self, expr: &Expr) -> Result<Option<Expr>> {
+        let is_query = |expr: &Expr| {
+            Ok(matches!(expr, Expr::ScalarSubquery(_) | Expr::InSubquery(_) | Expr::Exists(_) | Expr::SetComparison(_)))
+        };
+        if expr.exists(is_query)? {
+            return Ok(None);
+        }
+        let bound = expr.clone().transform_up(|expr| match &expr {
+            // Other columns belong to a query further out.
+            Expr::OuterReferenceColumn(_, column) => Ok(match self.schema.maybe_index_of_column(column) {
+                Some(index) => Transformed::yes(Expr::Column(Column::new_unqualified(hidden_name(index)))),
+                None => Transformed::no(expr),
+            }),
+            _ => Ok(Transformed::no(expr)),
+        });
+        bound.data().map(Some)
+    }
+}
+
+fn hidden_name(index: usize) -> String {
+    format!("{HIDDEN}left{index}")
+}
+
+fn requalified(column: Column, alias: &TableReference) -> Expr {
+    let name = column.name.clone();
+    Expr::Column(column).alias_qualified(Some(alias.clone()), name)
+}

@@ -1,0 +1,75 @@
+//! INTERSECT ALL and EXCEPT ALL count equal rows. DataFusion plans them as semi and anti joins, which only ask whether
+//! a row has any partner. Here equal rows are numbered on both sides, and the number is one more key of the join.
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::functions::math::expr_fn::random;
+use datafusion::functions_window::row_number::row_number;
+use datafusion::logical_expr::{
+    Case, Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident, lit,
+};
+use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::PlanWalk;
+
+/// Runs when the keys of joins are final, and before subqueries become joins.
+#[derive(Debug)]
+pub(crate) struct Multisets;
+
+impl AnalyzerRule for Multisets {
+    fn name(&self) -> &str {
+        "set_operations_with_all"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
+        let rewritten = plan.transform_up_nested(|plan| match plan {
+            LogicalPlan::Join(join) if keeps_duplicates(&join) => by_occurrence(join).map(Transformed::yes),
+            plan => Ok(Transformed::no(plan)),
+        });
+        rewritten.data()
+    }
+}
+
+fn keeps_duplicates(join: &Join) -> bool {
+    matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
+        && join.null_equality == NullEquality::NullEqualsNull
+        && !matches!(*join.left, LogicalPlan::Distinct(Distinct::All(_)))
+}
+
+fn by_occurrence(mut join: Join) -> Result<LogicalPlan> {
+    const LEFT: &str = "__left_occurrence";
+    const RIGHT: &str = "__right_occurrence";
+    let columns = join.schema.columns().into_iter().map(Expr::Column);
+    let (left_keys, right_keys) = join.on.iter().cloned().unzip();
+    join.left = numbered(join.left, left_keys, LEFT)?;
+    join.right = numbered(join.right, right_keys, RIGHT)?;
+    join.on.push((ident(LEFT), ident(RIGHT)));
+    LogicalPlanBuilder::from(LogicalPlan::Join(join).recompute_schema()?).project(columns)?.build()
+}
+
+fn numbered(rows: Arc<LogicalPlan>, keys: Vec<Expr>, name: &str) -> Result<Arc<LogicalPlan>> {
+    let names = (0..keys.len()).map(|place| format!("{name}_{place}"));
+    let number = row_number().partition_by(names.clone().map(ident).collect()).build()?.alias(name);
+    let keys = keys.into_iter().zip(names).map(|(key, name)| opaque(key).alias(name));
+    let columns = rows.schema().columns().into_iter().map(Expr::Column).chain(keys);
+    LogicalPlanBuilder::from(rows).project(columns)?.window([number])?.build().map(Arc::new)
+}
+
+/// The same value in a form that is never known to be constant. DataFusion drops a constant key from the sort below a
+/// window, and may then fail to see that the rows are sorted by it.
+fn opaque(key: Expr) -> Expr {
+    let always = random().lt(lit(2.0));
+    Expr::Case(Case::new(None, vec![(Box::new(always), Box::new(key))], None))
+}
+#[cfg(test)]
+mod tests {
+    use datafusion::prelude::SessionContext;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() {
+        let sql = "SELECT k FROM (VALUES (1), (1)) a(k) EXCEPT ALL SELECT 1";
+        assert_eq!(SessionContext::new().sql(sql).await.unwrap().count().await.unwrap(), 0, "one row is right");
+    }
+}

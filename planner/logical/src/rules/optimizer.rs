@@ -1,0 +1,105 @@
+//! The rules that optimize a plan: DataFusion's, with ours where those give wrong results. Each passes a checkpoint.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::Transformed;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::push_down_limit::PushDownLimit;
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
+use datafusion::physical_plan::ExecutionPlan;
+use meridian_planner_base::errors::external;
+use meridian_planner_base::supervision::{checkpoint, interruptible};
+
+use super::dependencies::guard_of;
+use super::group_conditions::FilterPushDown;
+use super::null_keys::StrictKeys;
+use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
+
+type Rule = Arc<dyn OptimizerRule + Send + Sync>;
+type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
+
+pub(crate) fn optimizer_rules() -> Vec<Rule> {
+    let ours: [Rule; 3] =
+        [Arc::new(LimitPushDown::default()), Arc::new(FilterPushDown::default()), Arc::new(StrictKeys::default())];
+    let mut rules = Vec::new();
+    for rule in Optimizer::new().rules {
+        rules.extend(guard_of(rule.name()));
+        rules.push(ours.iter().find(|own| own.name() == rule.name()).map_or(rule, Arc::clone));
+    }
+    rules.into_iter().map(|rule| Arc::new(Checked(rule)) as Rule).collect()
+}
+
+pub(crate) fn physical_rules() -> Vec<PhysicalRule> {
+    PhysicalOptimizer::new().rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
+}
+
+/// DataFusion's rule, except for sorts whose keys it would expand without bounds in search of a join.
+#[derive(Debug, Default)]
+struct LimitPushDown(PushDownLimit);
+
+impl OptimizerRule for LimitPushDown {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if multiplies_sort_keys(&plan) { Ok(Transformed::no(plan)) } else { self.0.rewrite(plan, config) }
+    }
+}
+
+#[derive(Debug)]
+struct Checked<R>(R);
+
+impl OptimizerRule for Checked<Rule> {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        checkpoint();
+        self.0.rewrite(plan, config)
+    }
+}
+
+impl Checked<PhysicalRule> {
+    fn applies_to(&self, plan: &dyn ExecutionPlan) -> Result<bool> {
+        interruptible(|| Ok(())).map_err(external)?;
+        let rule: &dyn std::any::Any = self.0.as_ref();
+        Ok(!rule.is::<FilterPushdown>() || !multiplies_conditions(plan))
+    }
+}
+
+impl PhysicalOptimizerRule for Checked<PhysicalRule> {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.0.schema_check()
+    }
+
+    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        if self.applies_to(plan.as_ref())? { self.0.optimize(plan, config) } else { Ok(plan) }
+    }
+
+    fn optimize_with_context(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        context: &dyn PhysicalOptimizerContext,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        if self.applies_to(plan.as_ref())? { self.0.optimize_with_context(plan, context) } else { Ok(plan) }
+    }
+}

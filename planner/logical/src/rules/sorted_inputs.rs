@@ -1,0 +1,40 @@
+//! `array_agg(v)` and `row_number() OVER ()` see the rows of a sorted subquery in its order in PostgreSQL. DataFusion
+//! removes a sort that no operator requires, unless a limit follows it.
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use meridian_fragment::TreeWalk;
+
+/// A limit that no input reaches.
+const ALL_ROWS: usize = i64::MAX as usize;
+
+pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let is_ordered = match &plan {
+        LogicalPlan::Aggregate(aggregate) => aggregate.aggr_expr.iter().any(shows_order),
+        LogicalPlan::Window(window) => window.window_expr.iter().any(shows_order),
+        _ => false,
+    };
+    if is_ordered { plan.map_children(limit_sort).data() } else { Ok(plan) }
+}
+
+fn shows_order(expr: &Expr) -> bool {
+    match expr {
+        Expr::Alias(alias) => shows_order(&alias.expr),
+        Expr::AggregateFunction(call) => {
+            call.params.order_by.is_empty() && matches!(call.func.name(), "array_agg" | "string_agg")
+        }
+        Expr::WindowFunction(call) => call.params.order_by.is_empty() && call.params.partition_by.is_empty(),
+        _ => false,
+    }
+}
+
+fn limit_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    match plan {
+        LogicalPlan::Sort(_) => LogicalPlanBuilder::from(plan).limit(0, Some(ALL_ROWS))?.build().map(Transformed::yes),
+        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) => {
+            plan.map_children(limit_sort)
+        }
+        _ => Ok(Transformed::no(plan)),
+    }
+}

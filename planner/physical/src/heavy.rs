@@ -1,0 +1,283 @@
+//! Plans with long computations at the gateway: joins, windows, which compute a partition at a time, and sources that
+//! generate rows.
+//!
+//! Such operators do not await anything, and return only with their next batch. That may never come if a join's filter
+//! accepts no row. So these plans run on threads of their own, where they block no connection. Their operators yield at
+//! every batch, and join filters check for cancellation at every evaluation, which covers at most 8192 rows.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{DataType, Schema};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::TaskContext;
+use datafusion::logical_expr::ColumnarValue;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::coop::CooperativeExec;
+use datafusion::physical_plan::joins::utils::JoinFilter;
+use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use futures::StreamExt;
+use meridian_fragment::{TreeWalk, inherit_account};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::CancellationToken;
+
+use crate::operators::facts_of;
+use crate::windows::counted;
+
+/// Number of plans that run at the same time. Further plans take turns with them, batch by batch.
+const THREADS: usize = 2;
+/// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
+/// takes no memory.
+const STACK_BYTES: usize = 32 << 20;
+/// Number of finished batches that may wait for the session.
+const BATCHES_MAX: usize = 2;
+
+/// A gateway's threads for heavy plans.
+pub struct HeavyThreads(Option<Runtime>);
+
+impl HeavyThreads {
+    pub fn start() -> std::io::Result<Self> {
+        Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .thread_name("query")
+            .thread_stack_size(STACK_BYTES)
+            .enable_all()
+            .build()
+            .map(|r| Self(Some(r)))
+    }
+
+    fn handle(&self) -> Option<&Handle> {
+        self.0.as_ref().map(Runtime::handle)
+    }
+}
+
+impl Drop for HeavyThreads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            // A gateway may be dropped where blocking is not allowed. Running plans need not be awaited, since nobody
+            // reads their rows any more.
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Whether a plan has an operator that turns few rows into many, or computes over many rows at once.
+pub fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
+    facts_of(plan).is_heavy || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
+}
+
+/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, and its
+/// windows count their memory.
+pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
+    if !is_heavy(plan.as_ref()) {
+        return Ok(plan);
+    }
+    let rewritten = plan.transform_up(|node| {
+        if !facts_of(node.as_ref()).is_heavy {
+            return Ok(Transformed::no(node));
+        }
+        let node = counted(with_stop(node, cancel)?);
+        Ok(Transformed::yes(Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>))
+    });
+    rewritten.map(|rewritten| rewritten.data)
+}
+
+fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
+    if let Some(join) = node.downcast_ref::<NestedLoopJoinExec>()
+        && let Some(filter) = join.filter()
+    {
+        let filter = Some(stopped_by(filter, cancel));
+        return Ok(Arc::new(NestedLoopJoinExecBuilder::from(join).with_filter(filter).build()?));
+    }
+    if let Some(join) = node.downcast_ref::<HashJoinExec>()
+        && let Some(filter) = join.filter()
+    {
+        return join.builder().with_filter(Some(stopped_by(filter, cancel))).build_exec();
+    }
+    Ok(node)
+}
+
+fn stopped_by(filter: &JoinFilter, cancel: &CancellationToken) -> JoinFilter {
+    let expression = Stop { inner: Arc::clone(filter.expression()), cancel: cancel.clone() };
+    JoinFilter::new(Arc::new(expression), filter.column_indices().to_vec(), Arc::clone(filter.schema()))
+}
+
+/// An expression that fails once its statement is cancelled.
+#[derive(Debug)]
+struct Stop {
+    inner: Arc<dyn PhysicalExpr>,
+    cancel: CancellationToken,
+}
+
+impl PhysicalExpr for Stop {
+    fn data_type(&self, schema: &Schema) -> Result<DataType> {
+        self.inner.data_type(schema)
+    }
+
+    fn nullable(&self, schema: &Schema) -> Result<bool> {
+        self.inner.nullable(schema)
+    }
+
+    fn evaluate(&self, batch: &RecordBatch) -> Result<ColumnarValue> {
+        if self.cancel.is_cancelled() {
+            return Err(DataFusionError::Execution("the statement was cancelled".to_owned()));
+        }
+        self.inner.evaluate(batch)
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn PhysicalExpr>> {
+        vec![&self.inner]
+    }
+
+    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn PhysicalExpr>>) -> Result<Arc<dyn PhysicalExpr>> {
+        let [inner] = <[_; 1]>::try_from(children)
+            .map_err(|_| DataFusionError::Internal("a stop has one expression".to_owned()))?;
+        Ok(Arc::new(Self { inner, cancel: self.cancel.clone() }))
+    }
+
+    fn fmt_sql(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt_sql(formatter)
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(formatter)
+    }
+}
+
+// Equality ignores the cancellation token, since it does not affect the expression's value.
+impl PartialEq for Stop {
+    fn eq(&self, other: &Self) -> bool {
+        self.inner.eq(&other.inner)
+    }
+}
+
+impl Eq for Stop {}
+
+impl Hash for Stop {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.inner.hash(state);
+    }
+}
+
+/// Runs a plan on the threads for heavy plans. Dropping the stream ends the plan at its next yield.
+pub fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &HeavyThreads) -> RowStream {
+    let Some(threads) = threads.handle().cloned() else { return Box::pin(futures::stream::empty()) };
+    // Begun by the first request for rows, so that the memory of a cursor's query is charged to its FETCH.
+    futures::stream::once(async move { spawn(plan, context, &threads) }).flatten().boxed()
+}
+
+fn spawn(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &Handle) -> RowStream {
+    let (sender, receiver) = mpsc::channel(BATCHES_MAX);
+    let task = Task(threads.spawn(inherit_account(async move {
+        let mut rows = match execute_stream(plan, context) {
+            Ok(rows) => rows,
+            Err(error) => {
+                // Fails if the statement has ended, when nobody reads the error.
+                let _ = sender.send(Err(error)).await;
+                return;
+            }
+        };
+        while let Some(batch) = rows.next().await {
+            if sender.send(batch).await.is_err() {
+                return;
+            }
+        }
+    })));
+    Box::pin(futures::stream::unfold(Some((receiver, task)), |running| async move {
+        let (mut receiver, mut task) = running?;
+        match receiver.recv().await {
+            Some(Ok(batch)) => Some((Ok(batch), Some((receiver, task)))),
+            Some(Err(error)) => Some((Err(SqlError::from(error)), None)),
+            None => (&mut task.0).await.err().map(|error| (Err(ended(&error)), None)),
+        }
+    }))
+}
+
+/// A task that is aborted when it is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+fn ended(error: &JoinError) -> SqlError {
+    // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
+    if error.is_panic() && error.to_string().contains("offset overflow") {
+        return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
+            .with_hint("Join fewer rows, or leave the long values out.");
+    }
+    SqlError::new(INTERNAL_ERROR, format!("internal error: the query's task ended: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use datafusion::prelude::SessionContext;
+
+    use super::*;
+
+    async fn plan(sql: &str) -> (Arc<dyn ExecutionPlan>, Arc<TaskContext>) {
+        let context = SessionContext::new();
+        let frame = context.sql(sql).await.unwrap();
+        (frame.create_physical_plan().await.unwrap(), context.task_ctx())
+    }
+
+    async fn stops(sql: &str) {
+        let (plan, context) = plan(sql).await;
+        let cancel = CancellationToken::new();
+        let plan = stoppable(plan, &cancel).unwrap();
+        let threads = HeavyThreads::start().unwrap();
+        let mut rows = run(plan, context, &threads);
+        let first = tokio::time::timeout(Duration::from_millis(300), rows.next()).await;
+        assert!(first.is_err(), "{sql}: too short to be stopped");
+        cancel.cancel();
+        drop(rows);
+        // The threads must be free for the next plans.
+        let began = Instant::now();
+        let next: Vec<_> = (0..THREADS)
+            .map(|_| threads.handle().unwrap().spawn(async { std::thread::sleep(Duration::from_millis(10)) }))
+            .collect();
+        for task in next {
+            task.await.unwrap();
+        }
+        assert!(began.elapsed() < Duration::from_secs(5), "{sql}: still runs");
+    }
+
+    #[tokio::test]
+    async fn a_cross_join_is_stopped() {
+        stops("SELECT count(*) FROM generate_series(1, 10000000) a(x), generate_series(1, 10000000) b(y)").await;
+    }
+
+    #[tokio::test]
+    async fn a_join_that_lets_no_row_through_is_stopped() {
+        let series = "generate_series(1, 3000000) a(x) JOIN generate_series(1, 3000000) b(y)";
+        stops(&format!("SELECT count(*) FROM {series} ON x * y = -1")).await;
+        stops(&format!("SELECT count(*) FROM {series} ON x % 2 = y % 2 AND x + y < 0")).await;
+    }
+
+    #[tokio::test]
+    async fn rows_come_in_order_and_errors_are_told() {
+        let (plan, context) = plan("SELECT x FROM generate_series(1, 20000) a(x) ORDER BY x").await;
+        let threads = HeavyThreads::start().unwrap();
+        let plan = stoppable(plan, &CancellationToken::new()).unwrap();
+        let batches: Vec<_> = run(plan, context, &threads).map(Result::unwrap).collect().await;
+        assert_eq!(batches.iter().map(RecordBatch::num_rows).sum::<usize>(), 20_000);
+        let (plan, context) = self::plan("SELECT 1 / (x - 5) FROM generate_series(1, 10) a(x)").await;
+        let last = run(plan, context, &threads).collect::<Vec<_>>().await.pop().unwrap();
+        assert!(last.is_err());
+    }
+}

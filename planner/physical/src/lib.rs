@@ -1,0 +1,20 @@
+//! Which part of a plan runs where. A `table` is scanned by a `remote_scan` over the chunks that `prune` leaves, and
+//! `rules` move operators into its fragment. `explain` prints the result. This crate knows no SQL text.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod operators;
+pub mod prune;
+mod gathered;
+pub mod source;
+pub mod remote_scan;
+pub mod table;
+pub mod maintenance;
+pub mod aggregates;
+pub mod rules;
+pub mod look_up;
+pub mod rounds;
+pub mod explain;
+mod windows;
+pub mod heavy;
+pub mod texts;

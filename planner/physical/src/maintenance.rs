@@ -1,0 +1,52 @@
+//! The cluster as the functions on chunks need it. Tests put a twin in its place.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use datafusion::common::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_client::cluster::{ChunkSizes, Cluster, Maintained, Maintenance};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::{ChunkId, Refusal};
+use tokio::time::Instant;
+
+use crate::source::ClusterSource;
+
+/// Maximum wait for the catalog to take a change.
+const PROPOSE_WAIT: Duration = Duration::from_secs(15);
+
+/// Rewrites and measures chunks on their data nodes, and changes the catalog.
+pub trait ChunkMaintenance: fmt::Debug + Send + Sync {
+    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>>;
+
+    /// Sizes of these chunks. Chunks that no longer exist are left out.
+    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>>;
+
+    /// The cluster itself, for the functions and views about its nodes.
+    fn cluster(&self) -> Result<&Cluster, Refusal>;
+}
+
+impl ChunkMaintenance for ClusterSource {
+    fn cluster(&self) -> Result<&Cluster, Refusal> {
+        Ok(&self.cluster)
+    }
+
+    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
+        let cluster = self.cluster.clone();
+        async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
+    }
+
+    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>> {
+        let cluster = self.cluster.clone();
+        async move { cluster.sizes_of(&chunks).await }.boxed()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
+        let cluster = self.cluster.clone();
+        async move { Ok(cluster.meta.propose(command, Instant::now() + PROPOSE_WAIT).await?.0) }.boxed()
+    }
+}

@@ -1,0 +1,27 @@
+//! Rules on physical plans, one in each file. They run after all of DataFusion's rules.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::physical_plan::ExecutionPlan;
+
+mod choose_leaf;
+mod cte_schemas;
+pub mod first_rows;
+mod merge_sorted;
+pub mod push_down;
+mod shard_gaps;
+mod top_buckets;
+mod window_order;
+
+/// Applies all rules. `leaves` allows operators and leaves of our own in place of DataFusion's and the plain scan.
+pub fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
+    let plan = cte_schemas::relabel(plan)?;
+    let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
+    after_push_down(shard_gaps::fill_on_shards(push_down::push_down(plan)?)?)
+}
+
+/// Applies the rules that depend on the operators within fragments.
+pub fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    window_order::restore(merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?)
+}

@@ -1,0 +1,77 @@
+//! Moves operators into the fragments of the remote scans below them: filters, projections, partial aggregates, first
+//! rows, top-N and limits. An operator moves if fragments support it and each shard can run it on its own. Aggregates
+//! and first rows may also choose another leaf.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
+use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
+use meridian_fragment::{TreeWalk, check_allowed, is_pushable};
+
+use super::choose_leaf::choose_leaf;
+use super::merge_sorted::sorted_parts;
+use crate::remote_scan::RemoteScanExec;
+
+/// Number of rows that a filter collects before it emits a batch. An input batch with more than half as many rows
+/// passes without a copy. Leaves already apply the filter's bounds, so most batches pass.
+const FILTER_BATCH_ROWS: usize = 1024;
+/// Maximum number of rows of a top-N on a shard. A shard sorts in memory without spilling, and needs up to twenty
+/// batches more than it keeps. With rows of 2 KB, 50,000 of them did not fit. Longer ones are sorted at the gateway.
+const TOP_ROWS_MAX: usize = 10_000;
+
+pub(super) fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    plan.transform_up(absorb).data()
+}
+
+fn absorb(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+    let absorbed = match plan.children().as_slice() {
+        [child] => match child.downcast_ref::<RemoteScanExec>() {
+            Some(scan) => absorbed(&for_shards(&plan)?, scan, ChildrenPropertiesMode::Recompute)?,
+            None => None,
+        },
+        _ => None,
+    };
+    Ok(absorbed.map_or_else(|| Transformed::no(plan), Transformed::yes))
+}
+
+/// The operator with settings that suit a shard.
+pub fn for_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let Some(filter) = plan.downcast_ref::<FilterExec>() else { return Ok(Arc::clone(plan)) };
+    Ok(Arc::new(FilterExecBuilder::from(filter).with_batch_size(FILTER_BATCH_ROWS).build()?))
+}
+
+/// Moves an operator directly above a scan into the scan's fragment; `None` if that is not possible. `mode` tells
+/// whether the operator's properties are recomputed.
+pub fn absorbed(
+    plan: &Arc<dyn ExecutionPlan>,
+    scan: &RemoteScanExec,
+    mode: ChildrenPropertiesMode,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    if let Some(sort) = plan.downcast_ref::<SortExec>()
+        && let Some(sorted) = sorted_parts(sort, scan)?
+    {
+        return Ok(Some(sorted));
+    }
+    if !is_wanted(plan.as_ref()) || !is_pushable(plan.as_ref()) {
+        return Ok(None);
+    }
+    if let Some(better) = choose_leaf(plan, scan, mode)? {
+        return Ok(Some(better));
+    }
+    let options = ReplaceChildrenOptions::new(mode);
+    let fragment = Arc::clone(plan).replace_children(vec![Arc::clone(scan.fragment())], options)?;
+    if check_allowed(&fragment).is_err() {
+        return Ok(None);
+    }
+    Ok(Some(Arc::new(scan.with_fragment(fragment)?)))
+}
+
+/// Whether an operator should run on shards. A sort without a limit would need memory for a whole chunk there; a top-N
+/// does not.
+fn is_wanted(plan: &dyn ExecutionPlan) -> bool {
+    plan.downcast_ref::<SortExec>().is_none_or(|sort| sort.fetch().is_some_and(|rows| rows <= TOP_ROWS_MAX))
+}

@@ -1,0 +1,361 @@
+//! The source of a remote scan's rows. A fragment is sent to the shard that is the primary of its chunks. Rows come
+//! back as a stream.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use bytes::Bytes;
+use datafusion::common::Result;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use meridian_client::cluster::scan::with_schema;
+use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_fragment::gap_fill::GapFillExec;
+use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, TreeWalk, encode};
+use meridian_planner_base::errors::external;
+use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::gathered::run_gathered;
+use crate::prune::{Target, route};
+
+/// How long a fragment that reached the wrong node is retried with newer catalog views. After that the client gets the
+/// error.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
+const ROUTE_PAUSE: Duration = Duration::from_millis(50);
+
+/// A planned fragment, in the forms that data nodes accept.
+#[derive(Debug)]
+pub struct PlannedFragment {
+    plan: Arc<dyn ExecutionPlan>,
+    /// The encoded plan, created when it is first sent to another process.
+    encoded: OnceLock<Bytes>,
+}
+
+impl PlannedFragment {
+    pub(crate) fn new(plan: Arc<dyn ExecutionPlan>) -> Self {
+        Self { plan, encoded: OnceLock::new() }
+    }
+
+    pub(crate) fn plan(&self) -> &Arc<dyn ExecutionPlan> {
+        &self.plan
+    }
+
+    /// Whether the gateway may succeed where a shard has failed. Gap filling sorts all groups, and shards cannot spill.
+    fn needs_spilling(&self, refusal: &Refusal) -> bool {
+        refusal.sqlstate() == OUT_OF_MEMORY && self.plan.exists(|node| Ok(node.is::<GapFillExec>())).unwrap_or(false)
+    }
+}
+
+impl Fragment for PlannedFragment {
+    fn object(&self) -> Option<PlanObject> {
+        SharedFragment::of(&self.plan).map(|shared| Arc::new(shared) as PlanObject)
+    }
+
+    fn encoded(&self) -> Result<Bytes, Refusal> {
+        if let Some(bytes) = self.encoded.get() {
+            return Ok(bytes.clone());
+        }
+        // Only allowed operators are moved into fragments. So encoding fails only if the plan is nested too deeply.
+        let bytes = encode(&self.plan).map_err(|error| Refusal::Statement {
+            sqlstate: STATEMENT_TOO_COMPLEX.to_owned(),
+            message: format!("statement too complex: {}", error.strip_backtrace()),
+        })?;
+        Ok(self.encoded.get_or_init(|| Bytes::from(bytes)).clone())
+    }
+}
+
+/// Runs fragments.
+pub trait FragmentSource: fmt::Debug + Send + Sync {
+    /// Runs the fragment over the target's chunks, and returns its rows. Dropping the stream also ends the fragment on
+    /// the data node.
+    fn open(
+        &self,
+        target: Target,
+        fragment: Arc<PlannedFragment>,
+        schema: SchemaRef,
+        traffic: Arc<Traffic>,
+        context: Arc<TaskContext>,
+    ) -> BoxStream<'static, Result<RecordBatch>>;
+}
+
+/// Counters of the data received for one partition.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    pub rows: AtomicU64,
+    pub bytes: AtomicU64,
+    pub elapsed_us: AtomicU64,
+    pub retries: AtomicU64,
+    pub remote: Mutex<wire::ScanStatistics>,
+}
+
+impl Traffic {
+    pub(crate) fn note_rows(&self, rows: usize, bytes: u64) {
+        self.rows.fetch_add(rows as u64, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_remote(&self, more: &wire::ScanStatistics) {
+        let mut sum = self.remote.lock().unwrap_or_else(PoisonError::into_inner);
+        sum.rows_scanned += more.rows_scanned;
+        sum.rows_returned += more.rows_returned;
+        sum.segments_scanned += more.segments_scanned;
+        sum.segments_pruned += more.segments_pruned;
+        sum.row_groups_scanned += more.row_groups_scanned;
+        sum.row_groups_pruned += more.row_groups_pruned;
+        sum.bytes_read += more.bytes_read;
+        sum.elapsed_us += more.elapsed_us;
+    }
+
+    pub(crate) fn remote(&self) -> wire::ScanStatistics {
+        *self.remote.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The data that a statement can read: its snapshot, and rows that its own transaction staged earlier.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadStamp {
+    pub snapshot: Ts,
+    pub version: CatalogVersion,
+    pub own: Option<(TransactionId, CommandId)>,
+    /// Number of the statement on its gateway, for logs.
+    pub query: u64,
+}
+
+/// Runs fragments on the cluster's data nodes.
+#[derive(Clone)]
+pub struct ClusterSource {
+    pub cluster: Cluster,
+    pub stamp: ReadStamp,
+}
+
+impl fmt::Debug for ClusterSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClusterSource({:?})", self.stamp)
+    }
+}
+
+impl FragmentSource for ClusterSource {
+    fn open(
+        &self,
+        target: Target,
+        fragment: Arc<PlannedFragment>,
+        schema: SchemaRef,
+        traffic: Arc<Traffic>,
+        context: Arc<TaskContext>,
+    ) -> BoxStream<'static, Result<RecordBatch>> {
+        let run = Run {
+            source: self.clone(),
+            fragment,
+            schema,
+            traffic,
+            context,
+            waiting: vec![target],
+            is_too_large: false,
+            gathered: None,
+            current: None,
+            deadline: None,
+        };
+        stream::try_unfold(run, |mut run| async move {
+            let next = run.next().await;
+            next.map(|batch| batch.map(|batch| (batch, run)))
+        })
+        .boxed()
+    }
+}
+
+impl ClusterSource {
+    /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
+    pub(crate) async fn route_again(
+        &self,
+        target: &Target,
+        refusal: Refusal,
+        deadline: &mut Option<Instant>,
+        traffic: &Traffic,
+    ) -> Result<Vec<Target>, Refusal> {
+        let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
+        if Instant::now() >= deadline {
+            return Err(refusal);
+        }
+        debug!(node = %target.node, error = %refusal, "fragment is routed again");
+        traffic.retries.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(ROUTE_PAUSE).await;
+        let view = self.cluster.catalog.current();
+        let mut chunks = Vec::with_capacity(target.chunks.len());
+        for (id, _) in &target.chunks {
+            let chunk = view
+                .chunk(*id)
+                .ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
+            chunks.push(Arc::clone(chunk));
+        }
+        route(&view, chunks.iter().map(AsRef::as_ref))
+    }
+
+    /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
+    pub(crate) fn request(&self, target: &Target) -> wire::ScanRequest {
+        let stamp = self.stamp;
+        // The epochs of chunks may come from a newer view than the statement's.
+        let version = stamp.version.max(self.cluster.catalog.current().version());
+        wire::ScanRequest {
+            wire_version: WIRE_VERSION,
+            fragment_version: FRAGMENT_VERSION,
+            catalog_version: version.0,
+            snapshot: stamp.snapshot.0,
+            transaction: stamp
+                .own
+                .map(|(id, _)| wire::Transaction { producer: id.producer.0, sequence: id.sequence.0 }),
+            command: stamp.own.map_or(0, |(_, command)| command.0),
+            shard: target.shard.0.into(),
+            chunks: target
+                .chunks
+                .iter()
+                .map(|(chunk, epoch)| wire::ChunkRef { chunk: chunk.0, epoch: epoch.0 })
+                .collect(),
+            plan: Vec::new(),
+            query: stamp.query,
+            change: None,
+        }
+    }
+}
+
+/// A running partition.
+struct Run {
+    source: ClusterSource,
+    fragment: Arc<PlannedFragment>,
+    schema: SchemaRef,
+    traffic: Arc<Traffic>,
+    context: Arc<TaskContext>,
+    /// Shards that have the chunks, at the start or after a change of the route.
+    waiting: Vec<Target>,
+    /// Whether the shard has run out of memory for the fragment.
+    is_too_large: bool,
+    /// Rows of the fragment, if it runs at the gateway.
+    gathered: Option<SendableRecordBatchStream>,
+    current: Option<Current>,
+    /// End of the retries since the last successful answer.
+    deadline: Option<Instant>,
+}
+
+struct Current {
+    target: Target,
+    started: Instant,
+    stream: ScanStream,
+    has_returned: bool,
+}
+
+impl Run {
+    async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        if let Some(batch) = self.next_remote().await.map_err(external)? {
+            return Ok(Some(batch));
+        }
+        if !self.waiting.is_empty() {
+            self.gathered = Some(self.gather()?);
+        }
+        let Some(rows) = &mut self.gathered else { return Ok(None) };
+        // Gap filling returns any number of batches without waiting, and the statement must still see a cancel.
+        tokio::task::yield_now().await;
+        let Some(batch) = rows.next().await.transpose()? else { return Ok(None) };
+        with_schema(&batch, &self.schema).map(Some).map_err(external)
+    }
+
+    fn gather(&mut self) -> Result<SendableRecordBatchStream> {
+        let targets = std::mem::take(&mut self.waiting);
+        run_gathered(&self.fragment.encoded().map_err(external)?, &self.context, |leaf| {
+            let (schema, leaf) = (leaf.schema(), Arc::new(PlannedFragment::new(leaf)));
+            let open = |target| -> SendableRecordBatchStream {
+                let (traffic, context) = (Arc::clone(&self.traffic), Arc::clone(&self.context));
+                let rows = self.source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
+                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows))
+            };
+            targets.into_iter().map(open).collect()
+        })
+    }
+
+    /// The next rows of a shard; `None` at their end, or when the gateway must run the fragment.
+    async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Refusal> {
+        loop {
+            let Some(mut current) = self.current.take() else {
+                if self.waiting.len() != 1 || self.is_too_large {
+                    return Ok(None);
+                }
+                let target = self.waiting.remove(0);
+                self.start(target).await?;
+                continue;
+            };
+            let bytes = current.stream.bytes();
+            let (node, chunk) = (current.target.node, first_chunk(&current.target));
+            match self.source.cluster.read_at_primary(node, chunk, current.stream.next()).await {
+                Ok(Some(ScanPart::Statistics(statistics))) => {
+                    self.traffic.note_remote(&statistics);
+                    self.current = Some(current);
+                }
+                Ok(Some(ScanPart::Rows(batch))) => {
+                    self.traffic.note_rows(batch.num_rows(), current.stream.bytes() - bytes);
+                    // An empty batch has no visible effect, so the fragment may still be retried.
+                    current.has_returned |= batch.num_rows() > 0;
+                    self.current = Some(current);
+                    return Ok(Some(batch));
+                }
+                Ok(Some(ScanPart::Round(_))) => return Err(Refusal::Protocol("a query has changed rows".to_owned())),
+                Ok(None) => {
+                    let elapsed = current.started.elapsed().as_micros();
+                    self.traffic.elapsed_us.fetch_add(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
+                    self.deadline = None;
+                }
+                Err(refusal) if !current.has_returned && self.fragment.needs_spilling(&refusal) => {
+                    self.take_back(current.target);
+                }
+                Err(refusal) => {
+                    // Returned rows cannot be taken back, so only a fragment that has returned none is retried.
+                    if current.has_returned || !refusal.is_routing() {
+                        return Err(refusal);
+                    }
+                    self.route_again(current.target, refusal).await?;
+                }
+            }
+        }
+    }
+
+    async fn start(&mut self, target: Target) -> Result<(), Refusal> {
+        let started = Instant::now();
+        let request = self.source.request(&target);
+        let scan = Box::pin(self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema));
+        match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
+            Ok(stream) => {
+                self.current = Some(Current { target, started, stream, has_returned: false });
+                Ok(())
+            }
+            Err(refusal) if self.fragment.needs_spilling(&refusal) => {
+                self.take_back(target);
+                Ok(())
+            }
+            Err(refusal) if refusal.is_routing() => self.route_again(target, refusal).await,
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    fn take_back(&mut self, target: Target) {
+        debug!(node = %target.node, "fragment is too large for its shard, and runs at the gateway");
+        self.traffic.retries.fetch_add(1, Ordering::Relaxed);
+        (self.waiting, self.is_too_large) = (vec![target], true);
+    }
+
+    async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {
+        self.waiting = self.source.route_again(&target, refusal, &mut self.deadline, &self.traffic).await?;
+        Ok(())
+    }
+}
+
+/// The chunk by which a failover of the target's node is noticed. One catalog entry moves all its chunks.
+pub(crate) fn first_chunk(target: &Target) -> ChunkId {
+    target.chunks.first().map(|(chunk, _)| *chunk).unwrap_or_default()
+}

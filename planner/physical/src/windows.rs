@@ -1,0 +1,278 @@
+//! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
+//!
+//! A window that needs whole partitions holds one of them at a time. A window with a moving frame is DataFusion's, and
+//! reserves what the allocator has charged to it.
+
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use arrow::array::{Array, ArrayData, ArrayRef, RecordBatch};
+use arrow::compute::{concat, concat_batches};
+use arrow::datatypes::{DataType, SchemaRef};
+use datafusion::common::Result;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::utils::evaluate_partition_ranges;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
+use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
+use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
+use datafusion::physical_plan::{
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
+    WindowExpr,
+};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt};
+use meridian_fragment::{Account, charged, operator_methods};
+use meridian_proto::rows::batch_bytes;
+
+/// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
+const UNRESERVED_BYTES: usize = 4 << 20;
+
+/// Rows whose results a growing aggregate computes between two reservations. Each result may hold the whole partition.
+const GROWING_ROWS: usize = 32;
+
+/// The same operator, with its memory counted if it is a window.
+pub(crate) fn counted(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    let is_window = operator.is::<WindowAggExec>() || operator.is::<BoundedWindowAggExec>();
+    if is_window { CountedExec::of(operator, Part::Window) } else { operator }
+}
+
+/// Takes the place of an operator, under its name.
+#[derive(Debug)]
+struct CountedExec {
+    operator: Arc<dyn ExecutionPlan>,
+    part: Part,
+    metrics: ExecutionPlanMetricsSet,
+}
+
+#[derive(Clone, Debug)]
+enum Part {
+    Window,
+    /// The input of a window with a moving frame, which works under the statement's account, and its longest batch.
+    Input(Option<Account>, usize),
+}
+
+impl CountedExec {
+    fn of(operator: Arc<dyn ExecutionPlan>, part: Part) -> Arc<dyn ExecutionPlan> {
+        Arc::new(Self { operator, part, metrics: ExecutionPlanMetricsSet::new() })
+    }
+
+    fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+        if let Part::Input(statement, rows_max) = self.part.clone() {
+            let mut rows = self.operator.execute(partition, context)?;
+            let rows = stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task)));
+            return Ok(rows.map_ok(move |batch| pieces(batch, rows_max)).try_flatten().boxed());
+        }
+        let memory = MemoryConsumer::new("window").register(context.memory_pool());
+        if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
+            let partitions = Partitions {
+                input: window.input().execute(partition, context)?.fuse(),
+                keys: window.partition_by_sort_keys()?,
+                functions: window.window_expr().to_vec(),
+                schema: window.schema(),
+                open: Vec::new(),
+                open_bytes: 0,
+                memory,
+            };
+            let next = |mut rows: Partitions| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) };
+            return Ok(stream::try_unfold(partitions, next).boxed());
+        }
+        let functions = self.operator.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
+        let grows = functions.into_iter().flatten().any(|function| growing_aggregate(function.as_ref()).is_some());
+        let rows_max = if grows { GROWING_ROWS } else { usize::MAX };
+        let input = |input| Self::of(Arc::clone(input), Part::Input(Account::current(), rows_max));
+        let inputs = self.operator.children().into_iter().map(input).collect();
+        let window = Arc::clone(&self.operator)
+            .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
+        Ok(moving_frames(window.execute(partition, context)?, memory))
+    }
+}
+
+fn moving_frames(
+    mut rows: SendableRecordBatchStream,
+    memory: MemoryReservation,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let account = Account::new(Account::current());
+    let next = move |task: &mut std::task::Context<'_>| {
+        let polled = charged(Some(&account), || rows.poll_next_unpin(task));
+        if let Poll::Ready(Some(Ok(batch))) = &polled {
+            batch.columns().iter().for_each(|column| hand_up(&account, &column.to_data()));
+        }
+        reserve(&memory, account.bytes())?;
+        Poll::Ready(ready!(polled))
+    };
+    stream::poll_fn(next).boxed()
+}
+
+/// Stops charging a column of results to the window. The operator that keeps the column counts it.
+fn hand_up(account: &Account, column: &ArrayData) {
+    let nulls = column.nulls().map(|nulls| nulls.buffer());
+    column.buffers().iter().chain(nulls).for_each(|buffer| account.hand_up(buffer));
+    column.child_data().iter().for_each(|child| hand_up(account, child));
+}
+
+fn reserve(memory: &MemoryReservation, bytes: usize) -> Result<()> {
+    memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES))
+}
+
+/// The aggregate of a window function whose result may be as large as its partition, such as a list of all values.
+fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
+    let (any, frame) = (function.as_any(), function.get_window_frame());
+    let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
+    let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
+    let is_unbounded = frame.start_bound.is_unbounded() || frame.end_bound.is_unbounded();
+    let has_any_size = |of: &DataType| of.primitive_width().is_none() && *of != DataType::Boolean;
+    plain.or(sliding).filter(|aggregate| is_unbounded && has_any_size(aggregate.field().data_type()))
+}
+
+/// Estimated bytes of the results of a growing aggregate, from its value over the whole partition. DataFusion makes
+/// all of them in one step, which nothing could stop. An error is left to that step, which also knows the FILTER.
+fn growing_result_bytes(function: &dyn WindowExpr, partition: &RecordBatch) -> Option<usize> {
+    let aggregate = growing_aggregate(function).filter(|_| partition.num_rows() > GROWING_ROWS)?;
+    let mut accumulator = aggregate.create_accumulator().ok()?;
+    accumulator.update_batch(&function.evaluate_args(partition).ok()?).ok()?;
+    let bytes = accumulator.evaluate().ok()?.to_array().ok()?.to_data().get_slice_memory_size().ok()?;
+    Some(bytes.saturating_mul(partition.num_rows()))
+}
+
+/// Cuts a batch into pieces of at most `rows_max` rows.
+fn pieces(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
+    let count = batch.num_rows();
+    stream::iter((0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start)))))
+}
+
+/// A window over whole partitions. Its input is sorted by their keys.
+struct Partitions {
+    input: stream::Fuse<SendableRecordBatchStream>,
+    keys: Vec<PhysicalSortExpr>,
+    functions: Vec<Arc<dyn WindowExpr>>,
+    schema: SchemaRef,
+    /// Rows of the last partition, which the next batch may continue.
+    open: Vec<RecordBatch>,
+    open_bytes: usize,
+    memory: MemoryReservation,
+}
+
+impl Partitions {
+    async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        reserve(&self.memory, self.open_bytes)?;
+        while let Some(batch) = self.input.try_next().await? {
+            let Some(start) = self.start_of_last(&batch)? else {
+                self.keep(batch)?;
+                continue;
+            };
+            self.keep(batch.slice(0, start))?;
+            let results = self.compute()?;
+            let rest = batch.slice(start, batch.num_rows() - start);
+            (self.open_bytes, self.open) = (batch_bytes(&rest), vec![rest]);
+            return Ok(results);
+        }
+        self.compute()
+    }
+
+    fn keep(&mut self, rows: RecordBatch) -> Result<()> {
+        if rows.num_rows() > 0 {
+            self.open_bytes += batch_bytes(&rows);
+            self.open.push(rows);
+        }
+        reserve(&self.memory, self.open_bytes)
+    }
+
+    /// The row at which the batch's last partition begins; `None` if that partition is the open one.
+    fn start_of_last(&self, batch: &RecordBatch) -> Result<Option<usize>> {
+        if self.keys.is_empty() || batch.num_rows() == 0 {
+            return Ok(None);
+        }
+        if let [_, .., last] = self.ranges(batch)?.as_slice() {
+            return Ok(Some(last.start));
+        }
+        let Some(before) = self.open.last() else { return Ok(None) };
+        let border = concat_batches(batch.schema_ref(), &[before.slice(before.num_rows() - 1, 1), batch.slice(0, 1)])?;
+        Ok((self.ranges(&border)?.len() > 1).then_some(0))
+    }
+
+    fn ranges(&self, rows: &RecordBatch) -> Result<Vec<std::ops::Range<usize>>> {
+        let keys = self.keys.iter().map(|key| key.evaluate_to_sort_column(rows)).collect::<Result<Vec<_>>>()?;
+        evaluate_partition_ranges(rows.num_rows(), &keys)
+    }
+
+    /// The open rows with their results. All their partitions must be complete.
+    fn compute(&mut self) -> Result<Option<RecordBatch>> {
+        let (batches, mut bytes) = (std::mem::take(&mut self.open), std::mem::take(&mut self.open_bytes));
+        let Some(first) = batches.first() else { return Ok(None) };
+        reserve(&self.memory, 2 * bytes)?;
+        let rows = concat_batches(first.schema_ref(), &batches)?;
+        drop(batches);
+        let (ranges, mut columns) = (self.ranges(&rows)?, rows.columns().to_vec());
+        for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
+            reserve(&self.memory, bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
+            let mut growing_bytes = 0_usize;
+            let of_partition = |range: &std::ops::Range<usize>| {
+                let partition = rows.slice(range.start, range.len());
+                if let Some(more) = growing_result_bytes(function.as_ref(), &partition) {
+                    growing_bytes = growing_bytes.saturating_add(more);
+                    reserve(&self.memory, bytes.saturating_add(growing_bytes))?;
+                }
+                function.evaluate(&partition)
+            };
+            let parts = ranges.iter().map(of_partition).collect::<Result<Vec<ArrayRef>>>()?;
+            let results = concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
+            bytes += results.to_data().get_slice_memory_size()?;
+            columns.push(results);
+        }
+        reserve(&self.memory, bytes)?;
+        Ok(Some(RecordBatch::try_new(Arc::clone(&self.schema), columns)?))
+    }
+}
+
+impl DisplayAs for CountedExec {
+    fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.operator.fmt_as(format, f)
+    }
+}
+
+impl ExecutionPlan for CountedExec {
+    operator_methods!(rebuilt);
+
+    fn name(&self) -> &str {
+        self.operator.name()
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        self.operator.properties()
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        self.operator.children()
+    }
+
+    fn apply_expressions(
+        &self,
+        visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        self.operator.apply_expressions(visit)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+        options: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(Self::of(Arc::clone(&self.operator).replace_children(children, options)?, self.part.clone()))
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let metrics = BaselineMetrics::new(&self.metrics, partition);
+        let rows = self.rows(partition, context)?.inspect_ok(move |batch| metrics.record_output(batch.num_rows()));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
+    }
+}

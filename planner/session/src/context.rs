@@ -1,0 +1,181 @@
+//! State that all sessions of an access node share.
+
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use datafusion::common::runtime::set_join_set_tracer;
+use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
+use datafusion::execution::memory_pool::TrackConsumersPool;
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::{SessionState, TaskContext};
+use meridian_client::cluster::{Cluster, Transaction, Transactions};
+use meridian_fragment::OperatorPool;
+use meridian_hyperfunctions::string_budget::set_bytes_max;
+use meridian_planner_base::activity::Activity;
+use meridian_planner_base::advisory::AdvisoryLocks;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::peers::Peers;
+use meridian_planner_base::role_memory::RolePool;
+use meridian_planner_base::sequences::Sequences;
+use meridian_planner_base::supervision::InheritedAccounts;
+use meridian_planner_base::table_locks::TableLocks;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_logical::gap_filling::physical::Planner;
+use meridian_planner_logical::plan::base_state;
+use meridian_planner_physical::heavy::HeavyThreads;
+use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::texts::{TEXT_BATCH_ROWS, TURN_BYTES};
+use meridian_proto::NodeId;
+use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
+use tokio::sync::Semaphore;
+
+use crate::plan_cache::PlanCache;
+
+/// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
+/// this.
+const MADE_BYTES_MAX: usize = 128 << 20;
+
+/// Memory that every operator that can spill gets, whatever others use. It suffices for a few batches of 1024 rows of 2
+/// KB; a merge of spilled runs needs two for each run.
+const OPERATOR_BYTES_MIN: usize = 8 << 20;
+
+/// Number of operators that the error for exhausted memory names, beginning with the largest.
+const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(5).unwrap();
+
+/// Limits for all statements of a gateway together.
+#[derive(Clone, Debug)]
+pub struct StatementResources {
+    pub memory_bytes: usize,
+    /// Folder for spilled data; empty at the start.
+    pub temporary_files: PathBuf,
+    pub temporary_bytes_max: u64,
+}
+
+/// State of an access node's gateway. Clones share all of it.
+#[derive(Clone)]
+pub struct GatewayContext {
+    pub cluster: Cluster,
+    pub transactions: Transactions,
+    pub node: NodeId,
+    pub runtime: Arc<RuntimeEnv>,
+    /// Functions, options and rules that all statements start with.
+    pub(crate) base: SessionState,
+    /// Context for the execution of plans.
+    tasks: Arc<TaskContext>,
+    /// Context for plans that store texts, with smaller batches.
+    text_tasks: Arc<TaskContext>,
+    /// Turns for statements that store long texts.
+    pub(crate) turns: Arc<Semaphore>,
+    pub(crate) heavy: Arc<HeavyThreads>,
+    pub plans: Arc<PlanCache>,
+    pub locks: Arc<AdvisoryLocks>,
+    pub table_locks: Arc<TableLocks>,
+    pub(crate) sequences: Arc<Sequences>,
+    pub activity: Arc<Activity>,
+    queries: Arc<AtomicU64>,
+    limited: Arc<Mutex<Limited>>,
+}
+
+/// The budget for texts that functions create, beside `memory_bytes` for statements.
+#[must_use]
+pub fn string_bytes_max(memory_bytes: usize) -> usize {
+    (memory_bytes / 4).min(MADE_BYTES_MAX)
+}
+
+/// The contexts of open sessions with a memory limit, by role and limit.
+type Limited = HashMap<(String, u64), Weak<GatewayContext>>;
+
+impl GatewayContext {
+    pub fn new(
+        cluster: Cluster,
+        transactions: Transactions,
+        node: NodeId,
+        resources: &StatementResources,
+    ) -> Result<Arc<Self>, SqlError> {
+        let memory_bytes = resources.memory_bytes;
+        let pool = TrackConsumersPool::new(OperatorPool::new(memory_bytes, OPERATOR_BYTES_MIN), CONSUMERS_NAMED);
+        let runtime = RuntimeEnvBuilder::new()
+            .with_memory_pool(Arc::new(pool))
+            .with_disk_manager_builder(
+                DiskManagerBuilder::default()
+                    .with_mode(DiskManagerMode::Directories(vec![resources.temporary_files.clone()]))
+                    .with_max_temp_directory_size(resources.temporary_bytes_max),
+            )
+            .build_arc()?;
+        set_bytes_max(string_bytes_max(memory_bytes));
+        // Fails if another gateway of the process has set the same before.
+        let _ = set_join_set_tracer(&InheritedAccounts);
+        let base = base_state(Arc::clone(&runtime), Arc::new(Planner));
+        let tasks = base.task_ctx();
+        let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);
+        let text_tasks = Arc::new(TaskContext::from(&base).with_session_config(small));
+        let heavy = HeavyThreads::start().map_err(|error| {
+            SqlError::new(INSUFFICIENT_RESOURCES, format!("could not start the threads of queries: {error}"))
+        })?;
+        let sequences = Arc::new(Sequences::new(cluster.clone()));
+        let peers = Peers { cluster: cluster.clone(), node };
+        Ok(Arc::new(Self {
+            cluster,
+            transactions,
+            node,
+            runtime,
+            base,
+            tasks,
+            text_tasks,
+            turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
+            heavy: Arc::new(heavy),
+            plans: Arc::default(),
+            locks: Arc::new(AdvisoryLocks::new(peers.clone())),
+            table_locks: Arc::new(TableLocks::new(peers.clone())),
+            sequences,
+            activity: Arc::new(Activity::new(peers, clock_us())),
+            queries: Arc::new(AtomicU64::new(1)),
+            limited: Arc::default(),
+        }))
+    }
+
+    /// The context that all sessions of a role share. A limit of 0 is none.
+    pub(crate) fn of_role(self: Arc<Self>, role: &str, limit_kib: u64) -> Arc<Self> {
+        if limit_kib == 0 {
+            return self;
+        }
+        let mut limited = self.limited.lock().unwrap_or_else(PoisonError::into_inner);
+        limited.retain(|_, context| context.strong_count() > 0);
+        let known = limited.entry((role.to_owned(), limit_kib)).or_default();
+        let context = known.upgrade().unwrap_or_else(|| Arc::new(self.within(limit_kib)));
+        *known = Arc::downgrade(&context);
+        context
+    }
+
+    fn within(&self, limit_kib: u64) -> Self {
+        let role = OperatorPool::new(usize::try_from(limit_kib << 10).unwrap_or(usize::MAX), OPERATOR_BYTES_MIN);
+        let memory_pool = Arc::new(RolePool { role, node: Arc::clone(&self.runtime.memory_pool) });
+        let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.runtime) });
+        let [tasks, text_tasks] = [&self.tasks, &self.text_tasks].map(|model| {
+            let tasks = TaskContext::from(&self.base).with_session_config(model.session_config().clone());
+            Arc::new(tasks.with_runtime(Arc::clone(&runtime)))
+        });
+        Self { runtime, tasks, text_tasks, ..self.clone() }
+    }
+
+    /// Begins a session's transaction on the data nodes, and notes it for `pg_blocking_pids`.
+    pub(crate) fn begin(&self, pid: i32) -> Transaction {
+        let transaction = self.transactions.begin();
+        self.activity.note(pid, |doing| doing.writes = Some(transaction.id()));
+        self.table_locks.note_writes(pid, transaction.id());
+        transaction
+    }
+
+    /// The execution context for a plan that stores such texts.
+    pub(crate) fn tasks_for(&self, texts: Texts) -> Arc<TaskContext> {
+        Arc::clone(if texts == Texts::None { &self.tasks } else { &self.text_tasks })
+    }
+
+    /// The next statement's number, which identifies it in the logs of all nodes.
+    pub(crate) fn next_query(&self) -> u64 {
+        self.queries.fetch_add(1, Ordering::Relaxed)
+    }
+}

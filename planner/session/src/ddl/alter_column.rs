@@ -1,0 +1,339 @@
+//! The actions of ALTER TABLE on columns. Existing rows get new values by an UPDATE in the same transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::{ObjectChange, Statement};
+use meridian_planner_syntax::statements::alter_table::{IdentityChange, NewColumn};
+use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_from};
+use meridian_planner_syntax::statements::sequences::SequenceChange;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::object::ObjectKind;
+use meridian_proto::schema::{Column, HIDDEN_PREFIX};
+use meridian_proto::sqlstate::{
+    DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
+};
+use meridian_proto::{ColumnId, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::referring;
+use super::create_table::sequence_for;
+use super::dependents::views_of;
+use super::{column_mut, named_column};
+use crate::session::Session;
+use crate::transaction::pending_ddl::{path, sequence_owner};
+
+impl Session {
+    pub(crate) async fn add_column(
+        &mut self,
+        before: Table,
+        new: &NewColumn,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let name = &new.column.name;
+        if let Err(taken) = check_column_name(&before, name) {
+            return self.skip_if(new.if_not_exists, taken);
+        }
+        let mut table = before.clone();
+        table.last_column.0 += 1;
+        // Existing rows have no value yet, so the column becomes NOT NULL later.
+        let mut column = Column { id: table.last_column, not_null: false, ..new.column.clone() };
+        if let Some(name) = &new.user_type {
+            column.modifier = Some(catalog.enum_modifier(name)?);
+        }
+        if let Some(sequence) = &new.sequence {
+            self.keep_new_object(sequence_for(&table, &mut column, sequence, None, catalog), catalog).await?;
+        }
+        let has_values = column.default.as_ref().is_some_and(|text| text != "NULL") || new.generated.is_some();
+        table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
+        table.schema.columns.push(column);
+        self.qualify_expressions(&mut table, catalog);
+        self.check_expressions(&table, catalog)?;
+        self.shield_views(&before, &table, catalog)?;
+        self.keep_table(table)?;
+        if has_values {
+            self.fill(&before, &[(name.as_str(), "DEFAULT")], cancel).await?;
+        }
+        if new.column.not_null {
+            self.set_not_null(before.id, name, true, cancel).await?;
+        }
+        for spec in &new.constraints {
+            self.add_constraint(before.id, spec, cancel).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn drop_column(
+        &mut self,
+        id: TableId,
+        name: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
+        check_no_dimension(&table, column, name, "drop")?;
+        self.remove_views(self.views_of_column(&table, column, &catalog), &what, cascade, cancel).await?;
+        for trigger in self.triggers_of_column(&table, name, "")? {
+            self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
+            self.keep(Command::DropObject { oid: trigger.oid })?;
+        }
+        for computed in computed_from(&table, name) {
+            self.cascade_to(cascade, &what, &format!("column {computed} of table {}", table.name))?;
+            Box::pin(self.drop_column(id, computed, true, cancel)).await?;
+        }
+        for (other, constraint) in referring_to_column(&catalog, id, column) {
+            self.cascade_to(cascade, &what, &format!("constraint {} on table {}", constraint.name, other.name))?;
+            self.forget_constraint(other.id, &constraint.name).await?;
+        }
+        for object in catalog.objects().iter().filter(|object| sequence_owner(object) == Some((id, column))) {
+            self.keep(Command::DropObject { oid: object.oid })?;
+        }
+        let (mut table, _) = self.definition(id).await?;
+        table.schema.columns.retain(|of| of.id != column);
+        table.constraints.retain(|constraint| !depends_on(constraint, column, name));
+        table.generated.retain(|generated| generated.column != column);
+        if table.schema.columns.is_empty() {
+            return Err(SqlError::unsupported("a table without columns is not supported"));
+        }
+        self.keep_table(table)
+    }
+
+    pub(crate) fn rename_column(
+        &mut self,
+        before: Table,
+        from: &str,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut table = before.clone();
+        rename_in_texts(&mut table, named_column(&before, from)?.id, from, to)?;
+        check_column_name(&table, to)?;
+        self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.keep_altered(trigger))?;
+        to.clone_into(&mut column_mut(&mut table, from)?.name);
+        self.shield_views(&before, &table, catalog)?;
+        self.keep_table(table)
+    }
+
+    /// Lets views whose meaning would change read the table through a subquery with its former columns.
+    fn shield_views(&mut self, before: &Table, after: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let mut subqueries = std::collections::HashMap::new();
+        for object in views_of(catalog, &before.namespace, &before.name) {
+            let ObjectKind::View(view) = &object.kind else { continue };
+            if self.columns_with(&view.query, before, catalog) == self.columns_with(&view.query, after, catalog) {
+                continue;
+            }
+            let pairs = before.schema.columns.iter().zip(&after.schema.columns);
+            let read = pairs.filter(|(old, _)| self.reads_column(&view.query, before, old.id, catalog));
+            let list: Vec<_> = read
+                .map(|(old, new)| format!("{} AS {}", quote_identifier(&new.name), quote_identifier(&old.name)))
+                .collect();
+            subqueries.insert(view.query.clone(), format!("(SELECT {} FROM {})", list.join(", "), path(after)));
+        }
+        self.redirect_views(catalog, (&before.namespace, &before.name), |query| subqueries.get(query).cloned())
+    }
+
+    pub(crate) async fn set_not_null(
+        &mut self,
+        id: TableId,
+        name: &str,
+        not_null: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (mut table, _) = self.definition(id).await?;
+        let column = named_column(&table, name)?;
+        if column.not_null == not_null {
+            return Ok(());
+        }
+        if not_null {
+            Box::pin(self.prove_not_null(&table, name, cancel)).await?;
+            (table, _) = self.definition(id).await?;
+        } else if table.hypertable().is_some_and(|hypertable| hypertable.time_column == column.id) {
+            return Err(SqlError::unsupported(format!(
+                "cannot drop not-null constraint from a time-partitioned column \"{name}\""
+            )));
+        } else if table.primary_key().is_some_and(|key| key.columns.contains(&column.id)) {
+            return Err(SqlError::new(INVALID_TABLE_DEFINITION, format!("column \"{name}\" is in a primary key")));
+        }
+        column_mut(&mut table, name)?.not_null = not_null;
+        self.keep_table(table)
+    }
+
+    pub(crate) async fn set_default(
+        &mut self,
+        id: TableId,
+        name: &str,
+        default: Option<String>,
+    ) -> Result<(), SqlError> {
+        let (mut table, catalog) = self.definition(id).await?;
+        if let Some(kind) = table.generated(named_column(&table, name)?.id) {
+            let kind = if matches!(kind, GeneratedKind::Stored(_)) { "a generated" } else { "an identity" };
+            return Err(SqlError::new(
+                SYNTAX_ERROR,
+                format!("column \"{name}\" of relation \"{}\" is {kind} column", table.name),
+            ));
+        }
+        column_mut(&mut table, name)?.default = default;
+        self.qualify_expressions(&mut table, &catalog);
+        self.check_expressions(&table, &catalog)?;
+        self.keep_table(table)
+    }
+
+    pub(crate) async fn add_identity(
+        &mut self,
+        before: Table,
+        name: &str,
+        is_always: bool,
+        options: &SequenceChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut table = before.clone();
+        let column = column_mut(&mut table, name)?;
+        if !column.not_null || column.default.is_some() || before.generated(column.id).is_some() {
+            let message =
+                format!("column \"{name}\" of relation \"{}\" must be NOT NULL and without default", before.name);
+            return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        let (id, sequence) = (column.id, options.create(&column.sql_type)?);
+        self.keep_new_object(sequence_for(&before, column, &sequence, options.name.clone(), catalog), catalog).await?;
+        table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
+        self.keep_table(table)
+    }
+
+    pub(crate) async fn alter_identity(
+        &mut self,
+        mut table: Table,
+        name: &str,
+        change: &IdentityChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let column = named_column(&table, name)?.id;
+        let place = table
+            .generated
+            .iter()
+            .position(|of| of.column == column && matches!(of.kind, GeneratedKind::Identity { .. }));
+        let sequence = catalog.objects().into_iter().find(|object| sequence_owner(object) == Some((table.id, column)));
+        let Some((place, sequence)) = place.zip(sequence) else {
+            let message = format!("column \"{name}\" of relation \"{}\" is not an identity column", table.name);
+            return self.skip_if(
+                matches!(change, IdentityChange::Drop { if_exists: true }),
+                SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message),
+            );
+        };
+        match change {
+            IdentityChange::Restart(options) => {
+                return self.change_object(&sequence, &ObjectChange::Sequence(options.clone()), catalog).await;
+            }
+            IdentityChange::SetAlways(is_always) => {
+                table.generated[place].kind = GeneratedKind::Identity { is_always: *is_always }
+            }
+            IdentityChange::Drop { .. } => {
+                self.keep(Command::DropObject { oid: sequence.oid })?;
+                table.generated.remove(place);
+                column_mut(&mut table, name)?.default = None;
+            }
+        }
+        self.keep_table(table)
+    }
+
+    /// Gives new columns their values in all rows. `values` are the columns' names with expressions over the old row.
+    pub(crate) async fn fill(
+        &mut self,
+        table: &Table,
+        values: &[(&str, &str)],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.store_columns(table.id, cancel).await?;
+        let set: Vec<_> = values.iter().map(|(name, value)| format!("{} = {value}", quote_identifier(name))).collect();
+        let text = format!("UPDATE {} SET {}", path(table), set.join(", "));
+        match meridian_planner_syntax::parse::parse(&text)?.as_slice() {
+            [Statement::Change(change)] => Box::pin(self.change(change, &[], cancel)).await.map(drop),
+            _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
+        }
+    }
+}
+
+pub(crate) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlError> {
+    if name.starts_with(HIDDEN_PREFIX) {
+        return Err(SqlError::new(RESERVED_NAME, format!("column name \"{name}\" is reserved")));
+    }
+    if table.schema.position(name).is_some() {
+        return Err(SqlError::new(
+            DUPLICATE_COLUMN,
+            format!("column \"{name}\" of relation \"{}\" already exists", table.name),
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
+    constraint.columns.contains(&column) || constraint.key().is_some_and(|key| is_computed_from(key, name))
+}
+
+/// Names of the generated columns whose expressions name a column.
+pub(crate) fn computed_from<'a>(table: &'a Table, name: &str) -> Vec<&'a str> {
+    let names_it = |text: &str| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(name));
+    let is_computed =
+        |column: &&Column| matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if names_it(text));
+    table.schema.columns.iter().filter(is_computed).map(|column| column.name.as_str()).collect()
+}
+
+pub(crate) fn referring_to_column(
+    catalog: &StatementCatalog,
+    table: TableId,
+    column: ColumnId,
+) -> Vec<(Arc<Table>, Constraint)> {
+    let mut found = referring(catalog, table);
+    found.retain(|(_, constraint)| constraint.foreign().is_some_and(|foreign| foreign.columns.contains(&column)));
+    found
+}
+
+/// Refuses changes of columns that determine the layout of chunks and their files: dimensions, and columns in the
+/// compression settings.
+pub(crate) fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
+    let Some(hypertable) = table.hypertable() else { return Ok(()) };
+    let mut used: BTreeSet<ColumnId> =
+        hypertable.further_dimensions().iter().map(|dimension| dimension.column).collect();
+    used.insert(hypertable.time_column);
+    if let Some(compression) = &hypertable.compression {
+        used.extend(&compression.segment_by);
+        used.extend(compression.order_by.iter().map(|by| by.column));
+    }
+    if used.contains(&id) {
+        let message = format!("cannot {what} column \"{name}\": the hypertable is partitioned or compressed by it");
+        return Err(SqlError::unsupported(message));
+    }
+    Ok(())
+}
+
+/// Renames a column in the texts of conditions, which refer to columns by name.
+fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
+    let renamed = |text: &str| meridian_planner_syntax::statements::constraints::renamed(text, from, to);
+    for constraint in table.constraints.iter_mut().filter(|constraint| depends_on(constraint, id, from)) {
+        match &mut constraint.kind {
+            ConstraintKind::Check(text) => *text = renamed(text)?,
+            ConstraintKind::Index(text) => {
+                *text = meridian_planner_syntax::statements::constraints::renamed_words(text, from, to)?
+            }
+            ConstraintKind::Key(key) => {
+                for text in key.parts.iter_mut().chain(&mut key.condition) {
+                    *text = renamed(text)?;
+                }
+            }
+            ConstraintKind::Foreign(_) => {}
+        }
+    }
+    for generated in &mut table.generated {
+        if let GeneratedKind::Stored(text) = &mut generated.kind {
+            *text = renamed(text)?;
+        }
+    }
+    Ok(())
+}

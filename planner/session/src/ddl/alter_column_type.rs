@@ -1,0 +1,230 @@
+//! ALTER COLUMN ... TYPE. All new values of one ALTER TABLE come from the old row. So one UPDATE fills further columns
+//! before any other action runs, and those take the places of the old columns together.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::object::ObjectKind;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::DATATYPE_MISMATCH;
+use meridian_proto::{ColumnId, SqlType, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
+use super::{column_mut, named_column};
+use crate::dml::copy_condition::loose_columns;
+use crate::dml::rows::assign;
+use crate::session::Session;
+
+/// Start of the name of a column that holds a column's values in the new type until it takes that column's place.
+const RETYPED: &str = "meridian.retyped";
+
+/// A column whose type changes.
+struct Retyped {
+    old: Column,
+    /// The column with its new type. It has another id if its values are computed.
+    new: Column,
+    /// The expression for the new values; `None` if the stored ones stay.
+    value: Option<String>,
+}
+
+impl Session {
+    /// Runs the first actions of ALTER TABLE: `drops`, and then the changes of types.
+    pub(crate) async fn drop_and_set_types(
+        &mut self,
+        id: TableId,
+        drops: &[&TableAction],
+        types: &[&NewType],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let retyped = Box::pin(self.compute_values(id, types, cancel)).await?;
+        for action in drops {
+            Box::pin(self.change_one(id, action, cancel)).await?;
+        }
+        if retyped.is_empty() {
+            return Ok(());
+        }
+        self.check_dependents(id, &retyped).await?;
+        Box::pin(self.replace_columns(id, &retyped, cancel)).await
+    }
+
+    /// Fills a further column for each column that needs new values.
+    async fn compute_values(
+        &mut self,
+        id: TableId,
+        types: &[&NewType],
+        cancel: &CancellationToken,
+    ) -> Result<Vec<Retyped>, SqlError> {
+        if types.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut table, catalog) = self.definition(id).await?;
+        let (mut retyped, mut values) = (columns_to_change(&table, types, &catalog)?, Vec::new());
+        for Retyped { old, new, value } in &mut retyped {
+            let Some(value) = value else { continue };
+            check_no_dimension(&table, old.id, &old.name, "alter the type of")?;
+            self.check_assignable(&table, new, value, &catalog)?;
+            table.last_column.0 += 1;
+            (new.id, new.not_null) = (table.last_column, false);
+            let name = format!("{RETYPED}{}", values.len());
+            table.schema.columns.push(Column { name: name.clone(), default: None, ..new.clone() });
+            values.push((name, value.clone()));
+        }
+        if !values.is_empty() {
+            self.keep_table(table.clone())?;
+            let values: Vec<_> = values.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+            self.fill(&table, &values, cancel).await?;
+        }
+        Ok(retyped)
+    }
+
+    /// Refuses values that need an explicit cast. The UPDATE reports all other errors of the expression.
+    fn check_assignable(
+        &self,
+        table: &Table,
+        column: &Column,
+        value: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let (planning, (columns, _)) = (self.planning(catalog), loose_columns(table)?);
+        let Ok(value) = planning.expression(&parse_expression(value)?, &columns, &[]) else { return Ok(()) };
+        let Column { name, sql_type, .. } = column;
+        match assign(value, &columns, name, sql_type, &planning.environment().format) {
+            Err(error) if error.sqlstate == DATATYPE_MISMATCH => {
+                let message = format!("column \"{name}\" cannot be cast automatically to type {sql_type}");
+                let hint = format!("You might need to specify \"USING {name}::{sql_type}\".");
+                Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that whatever names the columns accepts their new types.
+    async fn check_dependents(&mut self, id: TableId, retyped: &[Retyped]) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        let mut after = table.clone();
+        for Retyped { old, new, .. } in retyped {
+            let column = column_mut(&mut after, &old.name)?;
+            (column.sql_type, column.modifier) = (new.sql_type.clone(), new.modifier);
+            if !self.views_of_column(&table, old.id, &catalog).is_empty() {
+                return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
+            }
+            if !computed_from(&table, &old.name).is_empty() {
+                return Err(SqlError::unsupported("cannot alter type of a column used by a generated column"));
+            }
+        }
+        self.check_expressions(&after, &catalog)
+    }
+
+    /// Puts the filled columns in the places of the old ones. Constraints move to them, and are proved again.
+    async fn replace_columns(
+        &mut self,
+        id: TableId,
+        retyped: &[Retyped],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let filled: Vec<&Retyped> = retyped.iter().filter(|of| of.value.is_some()).collect();
+        let renumber = |id: &mut ColumnId| *id = filled.iter().find(|of| of.old.id == *id).map_or(*id, |of| of.new.id);
+        let references = self.forget_references(id, &filled).await?;
+        let ((mut table, _), mut required) = (self.definition(id).await?, Vec::new());
+        table.schema.columns.retain(|column| filled.iter().all(|of| of.new.id != column.id));
+        for Retyped { old, new, value } in retyped {
+            // The statement may have dropped the column's default or NOT NULL meanwhile.
+            let column = column_mut(&mut table, &old.name)?;
+            (column.id, column.sql_type, column.modifier) = (new.id, new.sql_type.clone(), new.modifier);
+            if value.is_some() && std::mem::take(&mut column.not_null) {
+                required.push(&old.name);
+            }
+        }
+        table.generated.iter_mut().map(|generated| &mut generated.column).for_each(renumber);
+        table.constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(renumber);
+        self.keep_table(table.clone())?;
+        for name in required {
+            self.set_not_null(id, name, true, cancel).await?;
+        }
+        for constraint in &table.constraints {
+            if filled.iter().any(|of| depends_on(constraint, of.new.id, &of.new.name)) {
+                Box::pin(self.prove(&table, constraint, cancel)).await?;
+            }
+        }
+        for (other, mut constraint) in references {
+            if let ConstraintKind::Foreign(foreign) = &mut constraint.kind {
+                foreign.columns.iter_mut().for_each(renumber);
+            }
+            constraint.columns.iter_mut().filter(|_| other == id).for_each(renumber);
+            self.add_proved(other, constraint, cancel).await?;
+        }
+        let catalog = self.describing_catalog(false).await?;
+        filled.iter().try_for_each(|of| self.move_belongings(id, of.old.id, of.new.id, &catalog))
+    }
+
+    /// Removes the foreign keys that refer to these columns, and returns them with their tables.
+    async fn forget_references(
+        &mut self,
+        id: TableId,
+        filled: &[&Retyped],
+    ) -> Result<Vec<(TableId, Constraint)>, SqlError> {
+        let mut references = Vec::new();
+        for Retyped { old, .. } in filled {
+            let catalog = self.describing_catalog(false).await?;
+            for (other, constraint) in referring_to_column(&catalog, id, old.id) {
+                self.forget_constraint(other.id, &constraint.name).await?;
+                references.push((other.id, constraint));
+            }
+        }
+        Ok(references)
+    }
+
+    /// Gives a column's sequences and comment to the column that replaces it.
+    fn move_belongings(
+        &mut self,
+        id: TableId,
+        old: ColumnId,
+        new: ColumnId,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        for mut object in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
+            if let ObjectKind::Sequence(sequence) = &mut object.kind
+                && sequence.owner == Some((id, old))
+            {
+                sequence.owner = Some((id, new));
+                self.keep_altered(object)?;
+            }
+        }
+        self.copy_comment((id.0, old), (id.0, new), catalog)
+    }
+}
+
+fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatalog) -> Result<Vec<Retyped>, SqlError> {
+    let mut retyped: Vec<Retyped> = Vec::new();
+    for change in types {
+        let old = named_column(table, &change.column)?.clone();
+        // As in PostgreSQL, an action that has kept the type gives way to a later one.
+        if retyped.iter().any(|of| of.old.id == old.id && of.new != old) {
+            return Err(SqlError::unsupported(format!("cannot alter type of column \"{}\" twice", old.name)));
+        }
+        retyped.retain(|of| of.old.id != old.id);
+        let user_type = change.user_type.as_ref().map(|name| catalog.enum_modifier(name)).transpose()?;
+        let new = Column { sql_type: change.sql_type.clone(), modifier: user_type.or(change.modifier), ..old.clone() };
+        let are_kept =
+            is_wider(&old.sql_type, &new.sql_type) && (new.modifier.is_none() || new.modifier == old.modifier);
+        let value = change.using.clone().or_else(|| (!are_kept).then(|| quote_identifier(&old.name)));
+        retyped.push(Retyped { old, new, value });
+    }
+    Ok(retyped)
+}
+
+/// Whether stored values of one type are valid values of the other without a conversion.
+fn is_wider(from: &SqlType, to: &SqlType) -> bool {
+    match (from, to) {
+        (SqlType::Varchar(_) | SqlType::Text, SqlType::Text | SqlType::Varchar(None)) => true,
+        (SqlType::Varchar(Some(from)), SqlType::Varchar(Some(to))) => from <= to,
+        _ => from == to,
+    }
+}

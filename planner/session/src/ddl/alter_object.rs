@@ -1,0 +1,177 @@
+//! ALTER VIEW, SEQUENCE, TYPE and INDEX.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::{AlterObject, Dropped, ObjectChange};
+use meridian_planner_syntax::statements::constraints::renamed_words;
+use meridian_planner_syntax::statements::roles::RoleSpec;
+use meridian_proto::ColumnId;
+use meridian_proto::command::Command;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence};
+use meridian_proto::role::{AccessChange, ObjectName};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
+use tokio_util::sync::CancellationToken;
+
+use super::alter_table::with_constraint_renamed;
+use super::constraints::find_index;
+use super::create_table::{next_value_of, relation_name};
+use super::dependents::takes_values_of;
+use super::objects::{no_object, owned_object, owning_column};
+use super::{column_mut, done};
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn alter_object(
+        &mut self,
+        alter: &AlterObject,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = format!("ALTER {}", alter.kind.word().to_uppercase());
+        self.check_may_write(&tag)?;
+        let catalog = self.catalog_now(cancel).await?;
+        if let (Dropped::Index, ObjectChange::Rename(to), Some((table, _))) =
+            (alter.kind, &alter.change, find_index(&catalog, &alter.name))
+        {
+            catalog.check_table_owner(&table)?;
+            self.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
+        } else if let Some(object) = owned_object(&catalog, alter.kind, &alter.name)? {
+            self.change_object(&object, &alter.change, &catalog).await?;
+        } else {
+            self.skip_if(alter.if_exists, no_object(alter.kind, &alter.name))?;
+        }
+        Ok(done(&tag))
+    }
+
+    pub(crate) async fn change_object(
+        &mut self,
+        object: &Object,
+        change: &ObjectChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        match (change, &object.kind) {
+            (ObjectChange::Rename(to), _) => self.move_object(object, &object.namespace, to, catalog).await,
+            (ObjectChange::Own(owner), _) => {
+                self.give_to(owner, relation_name(&object.namespace, &object.name), catalog)
+            }
+            (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
+                let mut sequence = change.alter(was)?;
+                if let Some(owner) = &change.owner {
+                    sequence.owner = owning_column(owner.as_ref(), catalog)?;
+                }
+                if change.restart.is_some() {
+                    return self.restart_sequence(object, sequence, catalog).await;
+                }
+                self.keep_altered(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() })
+            }
+            (ObjectChange::AddLabel { label, if_not_exists, .. }, ObjectKind::Enum(labels))
+                if labels.contains(label) =>
+            {
+                self.skip_if(
+                    *if_not_exists,
+                    SqlError::new(DUPLICATE_OBJECT, format!("enum label \"{label}\" already exists")),
+                )
+            }
+            (ObjectChange::AddLabel { label, beside, .. }, ObjectKind::Enum(labels)) => {
+                let mut labels = labels.clone();
+                labels.insert(place_of_label(&labels, beside.as_ref())?, label.clone());
+                self.keep_altered(Object { kind: ObjectKind::Enum(labels), ..object.clone() })
+            }
+            _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is another kind of object", object.name))),
+        }
+    }
+
+    /// Keeps an object's new definition for the commit. A sequence goes on from where it is.
+    pub(crate) fn keep_altered(&mut self, mut object: Object) -> Result<(), SqlError> {
+        if let ObjectKind::Sequence(sequence) = &mut object.kind {
+            self.gateway.sequences.alter(object.oid, sequence);
+            sequence.next = Some(NEXT_UNCHANGED);
+        }
+        self.keep(Command::AlterObject(object))
+    }
+
+    /// Gives an object another name. Views and defaults that name it follow.
+    pub(crate) async fn move_object(
+        &mut self,
+        object: &Object,
+        namespace: &str,
+        name: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        catalog.check_free(namespace, name)?;
+        let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
+        let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
+        self.redirect_views(catalog, (&object.namespace, &object.name), |_| Some(text.clone()))?;
+        self.keep_altered(moved.clone())?;
+        for table in catalog.tables() {
+            for column in &table.schema.columns {
+                let default = match &column.default {
+                    Some(_) if takes_values_of(column, object, catalog) => next_value_of(&moved),
+                    Some(text) if column.modifier == Some(Modifier::Enum(object.oid)) => {
+                        renamed_words(text, &object.name, name)?
+                    }
+                    _ => continue,
+                };
+                let (mut table, _) = self.definition(table.id).await?;
+                column_mut(&mut table, &column.name)?.default = Some(default);
+                self.keep_table(table)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces a sequence by a new one. So a rollback undoes the restart, and no gateway goes on with reserved values.
+    pub(crate) async fn restart_sequence(
+        &mut self,
+        object: &Object,
+        sequence: Sequence,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        self.keep(Command::DropObject { oid: object.oid })?;
+        let oid =
+            self.keep_new_object(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog).await?;
+        self.copy_comment((object.oid, ColumnId(0)), (oid, ColumnId(0)), catalog)?;
+        if catalog.is_new_object(object.oid) {
+            return Ok(());
+        }
+        let access = catalog.view.access(object.oid);
+        let mut changes = std::iter::once(AccessChange::Own(access.owner))
+            .chain(access.grants.iter().copied().map(AccessChange::Grant));
+        changes.try_for_each(|change| {
+            self.keep(Command::ChangeAccess { object: relation_name(&object.namespace, &object.name), change })
+        })
+    }
+
+    pub(crate) fn copy_comment(
+        &mut self,
+        from: (u32, ColumnId),
+        (object, column): (u32, ColumnId),
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let Some(text) = catalog.comments().get(&from).map(|text| (*text).to_owned()) else { return Ok(()) };
+        self.keep(Command::SetComment(Comment { object, column, text }))
+    }
+
+    pub(crate) fn give_to(
+        &mut self,
+        owner: &RoleSpec,
+        object: ObjectName,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let owner = self.role_of(owner, catalog)?;
+        if !catalog.actor.is_member(owner) {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
+        }
+        self.keep(Command::ChangeAccess { object, change: AccessChange::Own(owner) })
+    }
+}
+
+fn place_of_label(labels: &[String], beside: Option<&(String, bool)>) -> Result<usize, SqlError> {
+    let Some((neighbour, is_after)) = beside else { return Ok(labels.len()) };
+    let missing = || SqlError::new(INVALID_PARAMETER_VALUE, format!("\"{neighbour}\" is not an existing enum label"));
+    Ok(labels.iter().position(|label| label == neighbour).ok_or_else(missing)? + usize::from(*is_after))
+}

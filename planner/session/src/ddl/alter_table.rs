@@ -1,0 +1,207 @@
+//! ALTER TABLE and CREATE INDEX. Each action changes the transaction's definition of the table, and brings the existing
+//! rows in line with it. Other sessions see the result at the commit, all at once.
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::ObjectChange;
+use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::Constraint;
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
+use meridian_proto::table_lock::LockMode;
+use meridian_proto::workspace::workspace_of;
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::{add_constraints, check_constraint_name};
+use super::continuous::check_materialization_kept;
+use super::create_table::relation_name;
+use super::objects::kind_of;
+use super::{done, named_column, no_constraint};
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    pub(crate) async fn alter_table(
+        &mut self,
+        change: &TableChange,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(change.tag)?;
+        let catalog = self.catalog_now(cancel).await?;
+        if let Some(aggregate) = catalog.aggregate(&change.table) {
+            Box::pin(self.change_aggregate(&aggregate, &change.actions, &catalog, cancel)).await?;
+            return Ok(done(change.tag));
+        }
+        let Some(before) = catalog.resolve(&change.table) else {
+            return self.change_other(change, &catalog).await.map(|()| done(change.tag));
+        };
+        catalog.check_table_owner(&before)?;
+        check_materialization_kept(&catalog, &before, &change.actions)?;
+        let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
+        self.lock_definition(&before, mode, &catalog, cancel).await?;
+        self.lock_table(before.id, None, cancel).await?;
+        let mut actions: Vec<&TableAction> = change.actions.iter().collect();
+        actions.sort_by_key(|action| pass(action));
+        let (drops, rest) = actions.split_at(actions.partition_point(|action| pass(action) == 0));
+        let types: Vec<_> = rest.iter().map_while(|action| new_type(action)).collect();
+        Box::pin(self.drop_and_set_types(before.id, drops, &types, cancel)).await?;
+        for action in &rest[types.len()..] {
+            Box::pin(self.change_one(before.id, action, cancel)).await?;
+        }
+        let (after, _) = self.definition(before.id).await?;
+        // A statement by itself needs no claim to add or rename a column, since nothing is written before its commit.
+        let is_used_later = !self.is_alone() && after.schema.columns != before.schema.columns;
+        if is_used_later || before.schema.is_narrowed_by(&after.schema) {
+            self.store_columns(before.id, cancel).await?;
+        }
+        Ok(done(change.tag))
+    }
+
+    /// ALTER TABLE also renames views and sequences, and gives them to other roles.
+    async fn change_other(&mut self, change: &TableChange, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let Some(object) = catalog.object(&change.table) else {
+            return self.skip_if(change.if_exists, change.table.not_found());
+        };
+        catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
+        let change = match change.actions.as_slice() {
+            [TableAction::RenameTable { to }] => ObjectChange::Rename(to.clone()),
+            [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
+            _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),
+        };
+        self.change_object(&object, &change, catalog).await
+    }
+
+    pub(crate) async fn change_one(
+        &mut self,
+        id: TableId,
+        action: &TableAction,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        match action {
+            TableAction::AddColumn(new) => Box::pin(self.add_column(table, new, &catalog, cancel)).await,
+            TableAction::DropColumn { name, if_exists, cascade } => match named_column(&table, name) {
+                Ok(_) => self.drop_column(id, name, *cascade, cancel).await,
+                Err(missing) => self.skip_if(*if_exists, missing),
+            },
+            TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog),
+            TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
+            TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
+            TableAction::SetType(_) => Err(SqlError::new(INTERNAL_ERROR, "types are changed together")),
+            TableAction::AddIdentity { column, is_always, sequence } => {
+                self.add_identity(table, column, *is_always, sequence, &catalog).await
+            }
+            TableAction::AlterIdentity { column, change } => self.alter_identity(table, column, change, &catalog).await,
+            TableAction::RenameTable { to } => {
+                self.move_table(&table, Table { name: to.clone(), ..table.clone() }, &catalog).await
+            }
+            TableAction::SetSchema { to } => {
+                let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
+                self.move_table(&table, Table { namespace, ..table.clone() }, &catalog).await
+            }
+            TableAction::RenameConstraint { from, to } => self.keep_table(with_constraint_renamed(table, from, to)?),
+            TableAction::Own { owner } => self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog),
+            TableAction::AddConstraint(spec) => self.add_constraint(id, spec, cancel).await,
+            TableAction::AddIndex { spec, if_not_exists } => match self.add_constraint(id, spec, cancel).await {
+                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),
+                added => added,
+            },
+            TableAction::DropConstraint { name, cascade, .. }
+                if table.constraints.iter().any(|of| of.name == *name) =>
+            {
+                self.remove_constraint(id, name, *cascade).await
+            }
+            TableAction::DropConstraint { name, if_exists, .. } => {
+                self.skip_if(*if_exists, no_constraint(name, &table.name))
+            }
+        }
+    }
+
+    async fn move_table(&mut self, table: &Table, moved: Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        if workspace_of(&table.namespace) != workspace_of(&moved.namespace) {
+            return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"));
+        }
+        catalog.check_free(&moved.namespace, &moved.name)?;
+        self.redirect_views(catalog, (&table.namespace, &table.name), |_| Some(path(&moved)))?;
+        self.keep_table(moved.clone())?;
+        for object in catalog.objects() {
+            if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {
+                self.move_object(&object, &moved.namespace, &object.name, catalog).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn add_constraint(
+        &mut self,
+        id: TableId,
+        spec: &ConstraintSpec,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (mut table, catalog) = self.definition(id).await?;
+        add_constraints(&mut table, std::slice::from_ref(spec), &catalog)?;
+        self.qualify_expressions(&mut table, &catalog);
+        self.check_expressions(&table, &catalog)?;
+        let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
+        constraint.oid = self.allocate_oids(1).await?;
+        let is_primary = constraint.key().is_some_and(|key| key.is_primary);
+        self.add_proved(id, constraint, cancel).await?;
+        if is_primary {
+            for column in &spec.columns {
+                self.set_not_null(id, column, true, cancel).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a constraint that the existing rows must satisfy.
+    pub(crate) async fn add_proved(
+        &mut self,
+        id: TableId,
+        constraint: Constraint,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (mut table, _) = self.definition(id).await?;
+        table.constraints.push(constraint.clone());
+        self.keep_table(table.clone())?;
+        Box::pin(self.prove(&table, &constraint, cancel)).await
+    }
+}
+
+fn lock_mode(action: &TableAction) -> LockMode {
+    match action {
+        TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
+        TableAction::AddConstraint(spec) if matches!(spec.kind, SpecKind::Foreign { .. }) => {
+            LockMode::ShareRowExclusive
+        }
+        _ => LockMode::AccessExclusive,
+    }
+}
+
+/// The order in which PostgreSQL runs the actions of one statement.
+fn pass(action: &TableAction) -> u8 {
+    match action {
+        TableAction::DropColumn { .. }
+        | TableAction::DropConstraint { .. }
+        | TableAction::SetDefault { default: None, .. }
+        | TableAction::SetNotNull { not_null: false, .. } => 0,
+        TableAction::SetType(_) => 1,
+        TableAction::AddColumn(_) => 2,
+        _ => 3,
+    }
+}
+
+fn new_type(action: &TableAction) -> Option<&NewType> {
+    if let TableAction::SetType(new) = action { Some(new) } else { None }
+}
+
+pub(crate) fn with_constraint_renamed(mut table: Table, from: &str, to: &str) -> Result<Table, SqlError> {
+    check_constraint_name(&table, to)?;
+    let found = table.constraints.iter_mut().find(|constraint| constraint.name == from);
+    to.clone_into(&mut found.ok_or_else(|| no_constraint(from, &table.name))?.name);
+    Ok(table)
+}

@@ -1,0 +1,64 @@
+//! COMMENT ON.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_syntax::statement::{Commented, Dropped};
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::role::PUBLIC_SCHEMA_OID;
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::find_index;
+use super::objects::{no_object, owned_object};
+use super::{done, named_column, no_column, no_constraint};
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn comment(
+        &mut self,
+        on: &Commented,
+        text: &str,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("COMMENT")?;
+        let (object, column) = commented(on, &self.catalog_now(cancel).await?)?;
+        self.keep(Command::SetComment(Comment { object, column, text: text.to_owned() }))?;
+        Ok(done("COMMENT"))
+    }
+}
+
+/// The OID and the column that a comment is for. The role must own the object.
+fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnId), SqlError> {
+    let owned = |table: Arc<Table>| catalog.check_table_owner(&table).map(|()| table);
+    let oid = match on {
+        Commented::Table(name) => owned(catalog.target(name)?)?.id.0,
+        Commented::Column(name, column) => {
+            if let Some(Object { oid, kind: ObjectKind::View(view), .. }) = catalog.object(name).as_deref() {
+                catalog.check_owner(*oid, "view", &name.name)?;
+                let position =
+                    view.columns.iter().position(|of| of == column).ok_or_else(|| no_column(column, &name.name))?;
+                return Ok((*oid, ColumnId(position as u16 + 1)));
+            }
+            let table = owned(catalog.target(name)?)?;
+            return Ok((table.id.0, named_column(&table, column)?.id));
+        }
+        Commented::Constraint(table, name) => {
+            let table = owned(catalog.target(table)?)?;
+            table.constraints.iter().find(|of| of.name == *name).ok_or_else(|| no_constraint(name, &table.name))?.oid
+        }
+        Commented::Object(Dropped::Index, name) => {
+            let (table, place) = find_index(catalog, name).ok_or_else(|| name.not_found())?;
+            owned(table)?.constraints[place].oid
+        }
+        Commented::Object(Dropped::Schema, name) if name.name == PUBLIC => {
+            catalog.check_owner(PUBLIC_SCHEMA_OID, "schema", PUBLIC).map(|()| PUBLIC_SCHEMA_OID)?
+        }
+        Commented::Object(kind, name) => owned_object(catalog, *kind, name)?.ok_or_else(|| no_object(*kind, name))?.oid,
+    };
+    Ok((oid, ColumnId(0)))
+}

@@ -1,0 +1,255 @@
+//! Converts constraints of a statement to those of the catalog. Columns and tables are resolved. Constraints without a
+//! name get the name that PostgreSQL would choose.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::new_objects::relation_exists;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, columns_in};
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_FOREIGN_KEY, INVALID_TABLE_DEFINITION,
+    UNDEFINED_COLUMN, UNDEFINED_OBJECT,
+};
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ColumnId, TableId};
+
+/// Maximum length of a name in bytes, as in PostgreSQL.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Adds constraints to a table whose columns are complete.
+pub(crate) fn add_constraints(
+    table: &mut Table,
+    specs: &[ConstraintSpec],
+    catalog: &StatementCatalog,
+) -> Result<(), SqlError> {
+    // A foreign key may refer to a key that is written after it. PostgreSQL checks the primary key first.
+    let mut specs: Vec<_> = specs.iter().collect();
+    specs.sort_by_key(|spec| match &spec.kind {
+        SpecKind::Key(key) => u8::from(!key.is_primary),
+        _ => 2,
+    });
+    for spec in specs {
+        let constraint = constraint(table, spec, catalog)?;
+        table.constraints.push(constraint);
+    }
+    let primary = table.primary_key().map(|key| key.columns.clone()).unwrap_or_default();
+    table.schema.columns.iter_mut().for_each(|column| column.not_null |= primary.contains(&column.id));
+    Ok(table.check_keys()?)
+}
+
+fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) -> Result<Constraint, SqlError> {
+    let neighbours = catalog.tables();
+    let neighbours = neighbours.iter().filter(|other| other.namespace == table.namespace && other.id != table.id);
+    let all: Vec<&Constraint> = neighbours.flat_map(|other| &other.constraints).chain(&table.constraints).collect();
+    let taken: BTreeSet<&str> = all.iter().map(|constraint| constraint.name.as_str()).collect();
+    let mut columns = ids(table, &spec.columns)?;
+    let (kind, label) = match &spec.kind {
+        SpecKind::Key(key) => {
+            if key.is_primary && table.primary_key().is_some() {
+                let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
+                return Err(SqlError::new(INVALID_TABLE_DEFINITION, message));
+            }
+            if columns.iter().collect::<BTreeSet<_>>().len() < columns.len() {
+                return Err(SqlError::new(DUPLICATE_COLUMN, "a column appears twice in a key"));
+            }
+            (
+                ConstraintKind::Key(key.clone()),
+                match key {
+                    Key { is_primary: true, .. } => "pkey",
+                    Key { is_index: true, .. } => "idx",
+                    _ => "key",
+                },
+            )
+        }
+        SpecKind::Check(condition) => {
+            columns = columns_in(&parse_expression(condition)?)
+                .iter()
+                .filter_map(|name| table.schema.position(name))
+                .map(|position| table.schema.columns[position].id)
+                .collect();
+            (ConstraintKind::Check(condition.clone()), "check")
+        }
+        SpecKind::Index(definition) => (ConstraintKind::Index(definition.clone()), "idx"),
+        SpecKind::Foreign { table: other, columns: named, on_delete, on_update, timing } => {
+            let (id, referred) = referred(table, other, named, catalog)?;
+            if referred.len() != columns.len() {
+                let message = "number of referencing and referenced columns for foreign key disagree";
+                return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
+            }
+            let other = catalog.table(id).filter(|_| id != table.id);
+            check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred))?;
+            let foreign = ForeignKey {
+                table: id,
+                columns: referred,
+                on_delete: *on_delete,
+                on_update: *on_update,
+                timing: *timing,
+            };
+            (ConstraintKind::Foreign(foreign), "fkey")
+        }
+    };
+    let name = match &spec.name {
+        Some(name) => name.clone(),
+        None => default_name(table, &columns, label, &taken),
+    };
+    let made = Constraint { oid: 0, name, columns, kind };
+    if has_index(&made) && all.iter().any(|other| has_index(other) && other.name == made.name) {
+        return Err(relation_exists(&made.name));
+    }
+    check_constraint_name(table, &made.name)?;
+    Ok(made)
+}
+
+pub(crate) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {
+    if table.constraints.iter().all(|other| other.name != name) {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        DUPLICATE_OBJECT,
+        format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
+    ))
+}
+
+pub(crate) fn has_index(constraint: &Constraint) -> bool {
+    matches!(constraint.kind, ConstraintKind::Key(_) | ConstraintKind::Index(_))
+}
+
+/// The table that has an index of this name, and the index's position among its constraints.
+pub(crate) fn find_index(catalog: &StatementCatalog, name: &Name) -> Option<(Arc<Table>, usize)> {
+    let tables = catalog.tables();
+    let mut searched =
+        catalog.namespaces(name).flat_map(|schema| tables.iter().filter(move |table| table.namespace == schema));
+    searched.find_map(|table| {
+        Some((Arc::clone(table), table.constraints.iter().position(|of| has_index(of) && of.name == name.name)?))
+    })
+}
+
+/// The foreign keys that refer to a table, its own included, each with the table that has it.
+pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
+    let mut found = Vec::new();
+    for other in catalog.view.tables().filter_map(|other| catalog.overlay.table(other)) {
+        let points = other.constraints.iter().filter(|of| of.foreign().is_some_and(|foreign| foreign.table == table));
+        found.extend(points.map(|constraint| (Arc::clone(&other), constraint.clone())));
+    }
+    found
+}
+
+pub(crate) fn foreign_to_hypertable(table: &Table) -> SqlError {
+    SqlError::unsupported(format!("cannot have a foreign key to hypertable \"{}\"", table.name))
+}
+
+/// Refuses a foreign key whose values cannot be compared with those of its key.
+fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> Result<(), SqlError> {
+    let family = |of: &SqlType| match of {
+        SqlType::Int2 | SqlType::Int4 => SqlType::Int8,
+        SqlType::Float4 => SqlType::Float8,
+        SqlType::Numeric(_) => SqlType::Numeric(None),
+        SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
+        other => other.clone(),
+    };
+    let pairs =
+        own.1.iter().zip(key.1).filter_map(|(from, to)| own.0.schema.column(*from).zip(key.0.schema.column(*to)));
+    for (from, to) in pairs {
+        if family(&from.sql_type) != family(&to.sql_type) {
+            let detail = format!(
+                "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+                from.name, to.name, from.sql_type, to.sql_type
+            );
+            return Err(
+                SqlError::new(DATATYPE_MISMATCH, "foreign key constraint cannot be implemented").with_detail(detail)
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlError> {
+    let id = |name: &String| {
+        let missing = || SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"));
+        table.schema.position(name).map(|position| table.schema.columns[position].id).ok_or_else(missing)
+    };
+    names.iter().map(id).collect()
+}
+
+/// The table and key that a REFERENCES clause refers to. A table that the catalog has yet to create has the id 0.
+fn referred(
+    own: &Table,
+    name: &Name,
+    columns: &[String],
+    catalog: &StatementCatalog,
+) -> Result<(TableId, Vec<ColumnId>), SqlError> {
+    let is_own = name.name == own.name && name.schema.as_ref().is_none_or(|schema| *schema == own.namespace);
+    let found = if is_own { None } else { Some(catalog.target(name)?) };
+    let other = found.as_deref().unwrap_or(own);
+    if !is_own {
+        catalog.check_table(other, Privileges::REFERENCES)?;
+    }
+    if other.hypertable().is_some() {
+        return Err(foreign_to_hypertable(other));
+    }
+    if workspace_of(&own.namespace) != workspace_of(&other.namespace) {
+        let kind = if workspace_of(&own.namespace).is_some() { "temporary" } else { "permanent" };
+        return Err(SqlError::new(
+            INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
+    }
+    let id = other.id;
+    if !columns.is_empty() {
+        let columns = ids(other, columns).map_err(|error| {
+            SqlError::new(
+                &error.sqlstate,
+                error.message.replace("named in key", "referenced in foreign key constraint"),
+            )
+        })?;
+        if !other.constraints.iter().any(|key| key.is_key_of(&columns)) {
+            let message =
+                format!("there is no unique constraint matching given keys for referenced table \"{}\"", other.name);
+            return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
+        }
+        return Ok((id, columns));
+    }
+    let Some(key) = other.primary_key() else {
+        let message = format!("there is no primary key for referenced table \"{}\"", other.name);
+        return Err(SqlError::new(UNDEFINED_OBJECT, message));
+    };
+    Ok((id, key.columns.clone()))
+}
+
+/// The default name `table_column_label`, with a number if it is taken.
+pub(crate) fn default_name(table: &Table, columns: &[ColumnId], label: &str, taken: &BTreeSet<&str>) -> String {
+    let named = columns.iter().filter_map(|id| table.schema.column(*id)).map(|column| column.name.as_str());
+    let columns = match label {
+        "pkey" => String::new(),
+        // A condition over several columns is named after the table alone.
+        "check" if columns.len() != 1 => String::new(),
+        _ => named.collect::<Vec<_>>().join("_"),
+    };
+    let base = if columns.is_empty() { table.name.clone() } else { format!("{}_{columns}", table.name) };
+    let made = |number: Option<u32>| {
+        let label = number.map_or_else(|| label.to_owned(), |number| format!("{label}{number}"));
+        let mut end = base.len().min(NAME_BYTES_MAX - 1 - label.len());
+        while !base.is_char_boundary(end) {
+            end -= 1;
+        }
+        format!("{}_{label}", &base[..end])
+    };
+    let first = made(None);
+    if !taken.contains(first.as_str()) {
+        return first;
+    }
+    (1..).map(|number| made(Some(number))).find(|name| !taken.contains(name.as_str())).unwrap_or(first)
+}
+
+/// The keys of a table, each with its constraint.
+pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &Key)> {
+    table.constraints.iter().filter_map(|constraint| constraint.key().map(|key| (constraint, key)))
+}

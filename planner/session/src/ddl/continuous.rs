@@ -1,0 +1,79 @@
+//! Continuous aggregates. An aggregate is a view and a hypertable for its rows, the materialization. `create` makes
+//! both, `refresh` finds the stale buckets, and `difference` writes the rows that have changed in them.
+
+mod difference;
+mod refresh;
+mod create;
+mod alter;
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::continuous::Aggregate;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statements::continuous::ContinuousStatement;
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::alter::check_materialization_kept;
+use super::done;
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn continuous(
+        &mut self,
+        statement: &ContinuousStatement,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = match statement {
+            ContinuousStatement::Create(_) => "CREATE MATERIALIZED VIEW",
+            ContinuousStatement::Alter { .. } => "ALTER MATERIALIZED VIEW",
+            ContinuousStatement::Drop { .. } => "DROP MATERIALIZED VIEW",
+            ContinuousStatement::Refresh(_) => "CALL",
+        };
+        self.check_may_write(tag)?;
+        let catalog = self.catalog_now(cancel).await?;
+        match statement {
+            ContinuousStatement::Create(new) => Box::pin(self.create_aggregate(new, &catalog, cancel)).await?,
+            ContinuousStatement::Refresh(refresh) => Box::pin(self.refresh(*refresh, cancel)).await?,
+            ContinuousStatement::Alter { name, if_exists, change } => {
+                if let Some(aggregate) = self.owned_aggregate(name, *if_exists, &catalog)? {
+                    Box::pin(self.alter_aggregate(&aggregate, change, &catalog, cancel)).await?;
+                }
+            }
+            ContinuousStatement::Drop { names, if_exists, cascade } => {
+                let mut views = Vec::new();
+                for name in names {
+                    views.extend(self.owned_aggregate(name, *if_exists, &catalog)?.map(|of| Arc::clone(&of.object)));
+                }
+                self.remove_objects(&views, *cascade, cancel).await?;
+            }
+        }
+        Ok(done(tag))
+    }
+
+    fn owned_aggregate(
+        &mut self,
+        name: &Name,
+        if_exists: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<Option<Aggregate>, SqlError> {
+        if let Some(aggregate) = catalog.aggregate(name) {
+            return catalog.check_owner(aggregate.object.oid, "view", &name.name).map(|()| Some(aggregate));
+        }
+        if catalog.namespace_of(name).is_some() {
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a materialized view", name.name)));
+        }
+        let missing = SqlError::new(UNDEFINED_TABLE, format!("materialized view \"{}\" does not exist", name.name));
+        self.skip_if(if_exists, missing).map(|()| None)
+    }
+
+    fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
+        if self.is_in_block() {
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! ALTER MATERIALIZED VIEW, and the statements about tables that may name an aggregate or its materialization.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::continuous::{Aggregate, time_column};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::bucketed::BucketedQuery;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions, ObjectChange};
+use meridian_planner_syntax::statements::alter_table::TableAction;
+use meridian_planner_syntax::statements::constraints::SpecKind;
+use meridian_planner_syntax::statements::continuous::AggregateChange;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::continuous::Progress;
+use meridian_proto::object::{Object, ObjectKind};
+use tokio_util::sync::CancellationToken;
+
+use crate::ddl::no_column;
+use crate::session::Session;
+
+impl Session {
+    pub(super) async fn alter_aggregate(
+        &mut self,
+        aggregate: &Aggregate,
+        change: &AggregateChange,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (is_real_time, compression) = match change {
+            AggregateChange::Actions(actions) => {
+                return self.change_aggregate(aggregate, actions, catalog, cancel).await;
+            }
+            AggregateChange::Options { is_real_time, compression } => (*is_real_time, compression),
+        };
+        let mut object = Object::clone(&aggregate.object);
+        if let Some((continuous, is_real_time)) = object.continuous_mut().zip(is_real_time) {
+            continuous.is_real_time = is_real_time;
+            self.keep(Command::AlterObject(object))?;
+        }
+        if let Some(options) = compression {
+            let Table { namespace, name, .. } = &*aggregate.materialization;
+            let table = Name { schema: Some(namespace.clone()), name: name.clone() };
+            let options = by_groups(options.clone(), aggregate)?;
+            self.set_compression(&AlterCompression { table, if_exists: false, options }, cancel).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn change_aggregate(
+        &mut self,
+        aggregate: &Aggregate,
+        actions: &[TableAction],
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let object = &aggregate.object;
+        catalog.check_owner(object.oid, "view", &object.name)?;
+        match actions {
+            [] => Ok(()),
+            [TableAction::RenameTable { to }] => self.move_object(object, &object.namespace, to, catalog).await,
+            [TableAction::SetSchema { to }] if !to.starts_with("pg_") => {
+                let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
+                self.move_object(object, &namespace, &object.name, catalog).await
+            }
+            [TableAction::Own { owner }] => {
+                self.change_object(object, &ObjectChange::Own(owner.clone()), catalog).await
+            }
+            [TableAction::RenameColumn { from, to }] => {
+                self.rename_in_view(object, from, to, catalog)?;
+                self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog)?;
+                self.store_columns(aggregate.materialization.id, cancel).await
+            }
+            [index] if is_plain_index(index) => {
+                Box::pin(self.change_one(aggregate.materialization.id, index, cancel)).await
+            }
+            _ => Err(SqlError::unsupported("operation not supported on continuous aggregate")),
+        }
+    }
+
+    /// Views on top keep reading the column by its former name.
+    fn rename_in_view(
+        &mut self,
+        object: &Object,
+        from: &str,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut renamed = object.clone();
+        let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
+        let before = view.columns.clone();
+        to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &object.name))?);
+        let items = view.columns.iter().zip(&before);
+        let items: Vec<_> =
+            items.map(|(new, old)| format!("{} AS {}", quote_identifier(new), quote_identifier(old))).collect();
+        let (namespace, name) = (quote_identifier(&object.namespace), quote_identifier(&object.name));
+        let subquery = format!("(SELECT {} FROM {namespace}.{name})", items.join(", "));
+        self.redirect_views(catalog, (&object.namespace, &object.name), |_| Some(subquery.clone()))?;
+        self.keep(Command::AlterObject(renamed))
+    }
+
+    /// Makes all buckets stale in the aggregates whose materializations were truncated.
+    pub(crate) fn reset_aggregates(
+        &mut self,
+        emptied: &[Arc<Table>],
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        for aggregate in emptied.iter().filter_map(|table| catalog.aggregate_in(table.id)) {
+            let progress = Progress { revision: aggregate.continuous.progress.revision + 1, ..Progress::default() };
+            self.keep(Command::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() })?;
+        }
+        Ok(())
+    }
+}
+
+fn is_plain_index(action: &TableAction) -> bool {
+    matches!(action, TableAction::AddIndex { spec, .. } if matches!(spec.kind, SpecKind::Index(_)))
+}
+
+/// Without options of its own, an aggregate is segmented by the keys of its groups and ordered by its bucket.
+fn by_groups(options: CompressionOptions, aggregate: &Aggregate) -> Result<CompressionOptions, SqlError> {
+    if !options.compress || options.segment_by.is_some() || options.order_by.is_some() {
+        return Ok(options);
+    }
+    let (table, query) = (&aggregate.materialization, parse_query_text(&aggregate.query)?);
+    let (bucket, keys) = (time_column(table)?, BucketedQuery::try_new(&query)?.key_positions());
+    let columns = table.schema.columns.iter().enumerate().filter(|(at, of)| keys.contains(at) && of.id != bucket.id);
+    let names: Vec<_> = columns.map(|(_, column)| quote_identifier(&column.name)).collect();
+    Ok(CompressionOptions {
+        segment_by: Some(names.join(", ")),
+        order_by: Some(quote_identifier(&bucket.name)),
+        ..options
+    })
+}
+
+/// A refresh relies on the columns of a materialization, and checks no constraints.
+pub(crate) fn check_materialization_kept(
+    catalog: &StatementCatalog,
+    table: &Table,
+    actions: &[TableAction],
+) -> Result<(), SqlError> {
+    if catalog.aggregate_in(table.id).is_none() || actions.iter().all(is_plain_index) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("operation not supported on materialization tables"))
+}

@@ -1,0 +1,127 @@
+//! Replaces the stored rows of some buckets by the computed ones. Equal rows stay untouched, so late data costs few
+//! writes, and aggregates on top see only real changes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use futures::{StreamExt, TryStreamExt};
+use meridian_client::cluster::transaction::StatementStamp;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_catalog::continuous::Aggregate;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::TimeRange;
+use meridian_proto::catalog::Table;
+use tokio_util::sync::CancellationToken;
+
+use crate::dml::insert::assigned;
+use crate::dml::update_delete::{hashes_of_rows, whole_rows};
+use crate::session::Session;
+use crate::stream::start;
+
+/// Numbers of rows.
+#[derive(Default)]
+pub(super) struct Written {
+    pub computed: usize,
+    pub deleted: usize,
+    pub inserted: usize,
+}
+
+/// The stored rows with one hash. There are several if the select list leaves out a key.
+#[derive(Default)]
+struct Copies {
+    outdated: u32,
+    confirmed: u32,
+}
+
+impl Session {
+    pub(super) async fn write_difference(
+        &mut self,
+        aggregate: &Aggregate,
+        range: TimeRange,
+        catalog: &StatementCatalog,
+        stamp: StatementStamp,
+        cancel: &CancellationToken,
+    ) -> Result<Written, SqlError> {
+        let (table, stored_rows) = (&aggregate.materialization, aggregate.stored_rows(range)?);
+        let memory = MemoryConsumer::new("refresh").register(&self.gateway.runtime.memory_pool);
+        let (mut stored, mut written) = (HashMap::<u128, Copies>::new(), Written::default());
+        let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
+        while let Some(batch) = rows.try_next().await? {
+            hashes_of_rows(table, &batch)?.into_iter().for_each(|hash| stored.entry(hash).or_default().outdated += 1);
+            memory.try_resize(stored.capacity() * size_of::<(u128, Copies)>())?;
+        }
+        let mut rows = self.rows_for(table, &aggregate.computed_rows(range, catalog)?, catalog, cancel).await?;
+        while let Some(batch) = rows.try_next().await? {
+            let come = chosen(table, &batch, |hash| !stored.get_mut(&hash).is_some_and(Copies::confirm))?;
+            written.computed += batch.num_rows();
+            self.write_rows(table, [batch.slice(0, 0), come], stamp, &mut written).await?;
+        }
+        stored.retain(|_, copies| copies.outdated > 0);
+        if stored.is_empty() {
+            return Ok(written);
+        }
+        let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
+        while let Some(batch) = rows.try_next().await? {
+            let gone = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
+            // A deletion takes all equal rows (R19), so the confirmed ones are written again.
+            let come =
+                chosen(table, &gone, |hash| stored.get_mut(&hash).is_some_and(|of| take_one(&mut of.confirmed)))?;
+            self.write_rows(table, [gone, come], stamp, &mut written).await?;
+        }
+        Ok(written)
+    }
+
+    /// The rows of a query, with the types of a table's columns.
+    async fn rows_for(
+        &self,
+        table: &Arc<Table>,
+        query: &str,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<RowStream, SqlError> {
+        let plan = {
+            let (planning, all) = (self.planning(catalog), Vec::from_iter(0..table.schema.columns.len()));
+            let plan = planning.query(parse_query_text(query)?.as_ref(), &[])?;
+            planning.optimize(planning.analyze(assigned(plan, table, &all, &planning.environment().format)?)?)?
+        };
+        let (rows, table) = (start(self.physical(&plan, cancel).await?, &self.gateway, cancel)?, Arc::clone(table));
+        Ok(rows.map(move |batch| batch.and_then(|of| whole_rows(&table, of.columns().to_vec(), of.num_rows()))).boxed())
+    }
+
+    async fn write_rows(
+        &mut self,
+        table: &Arc<Table>,
+        [gone, come]: [RecordBatch; 2],
+        stamp: StatementStamp,
+        written: &mut Written,
+    ) -> Result<(), SqlError> {
+        written.deleted += gone.num_rows();
+        written.inserted += come.num_rows();
+        let transactions = self.gateway.transactions.clone();
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
+        Ok(writes.change(table, &gone, &come, stamp, false).await?)
+    }
+}
+
+impl Copies {
+    /// Matches a computed row with a stored one, if one is left.
+    fn confirm(&mut self) -> bool {
+        let is_matched = take_one(&mut self.outdated);
+        self.confirmed += u32::from(is_matched);
+        is_matched
+    }
+}
+
+fn take_one(count: &mut u32) -> bool {
+    std::mem::replace(count, count.saturating_sub(1)) > 0
+}
+
+fn chosen(table: &Table, rows: &RecordBatch, by_hash: impl FnMut(u128) -> bool) -> Result<RecordBatch, SqlError> {
+    let wanted: Vec<bool> = hashes_of_rows(table, rows)?.into_iter().map(by_hash).collect();
+    Ok(filter_record_batch(rows, &BooleanArray::from(wanted))?)
+}

@@ -1,0 +1,199 @@
+//! Refreshes an aggregate. The source's changes and its rows are read at one snapshot. The new rows and the new
+//! progress are one commit, so a refresh that fails has done nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::logical_expr::lit;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_client::cluster::split::date_time;
+use meridian_hyperfunctions::{BucketGrid, quote_identifier};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::continuous::{Aggregate, time_column};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::timescale::catalog_functions::refresh_of_job;
+use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use meridian_planner_syntax::statements::continuous::Refresh;
+use meridian_proto::command::Command;
+use meridian_proto::continuous::{Progress, TimeSet};
+use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
+use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts, wire};
+use tokio_util::sync::CancellationToken;
+
+use super::difference::Written;
+use crate::session::Session;
+use crate::stream::cancellable;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    /// The refresh that a CALL asks for; `None` for other procedures.
+    pub(crate) async fn called_refresh(
+        &mut self,
+        call: &ast::Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<Refresh>, SqlError> {
+        let Some((name, arguments)) = called_procedure(call, &[REFRESH, REFRESH_POLICY]) else {
+            return Ok(None);
+        };
+        let plan = self.plan_query(&arguments, parameters, cancel).await?.plan;
+        let row = self.all_rows(plan, cancel).await?;
+        if row.num_rows() != 1 {
+            return Err(SqlError::unsupported("set-returning functions are not allowed in CALL arguments"));
+        }
+        let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
+        let (values, catalog) = (values.collect::<Result<Vec<_>, _>>()?, self.catalog_now(cancel).await?);
+        let refresh = match values.as_slice() {
+            [view, start, end, force] if name == REFRESH => self.asked_refresh(view, [start, end], force, &catalog)?,
+            _ => refresh_of_job(values, catalog, self.environment())?,
+        };
+        self.check_outside_block("refresh_continuous_aggregate()").map(|()| Some(refresh))
+    }
+
+    fn asked_refresh(
+        &self,
+        view: &ScalarValue,
+        bounds: [&ScalarValue; 2],
+        force: &ScalarValue,
+        catalog: &StatementCatalog,
+    ) -> Result<Refresh, SqlError> {
+        if view.is_null() {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid continuous aggregate"));
+        }
+        let aggregate = catalog.owned_aggregate(&view.to_string())?;
+        let (planning, time) = (self.planning(catalog), &time_column(&aggregate.materialization)?.sql_type);
+        let [start, end] = bounds.map(|bound| planning.time_bound(lit(bound.clone()), time));
+        let asked = TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
+        if asked.start >= asked.end {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid refresh window")
+                .with_hint("The start must be before the end."));
+        }
+        let grid = aggregate.grid()?;
+        if grid.is_too_small(asked) {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "refresh window too small")
+                .with_detail("It must cover a whole bucket."));
+        }
+        let is_forced = force.cast_to(&SqlType::Bool.arrow())? == ScalarValue::from(true);
+        Ok(Refresh { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
+    }
+
+    pub(super) async fn refresh(&mut self, refresh: Refresh, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.await_other_refresh(refresh.view, cancel).await?;
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let aggregate = find(&catalog, refresh.view)?;
+        self.check_unclaimed(&snapshot.view)?;
+        let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
+        // The computed rows of a real-time source change without a write to its materialization.
+        let live = catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range());
+        let changed = cancellable(cancel, self.changed_times(&aggregate, &catalog, snapshot.ts)).await?;
+        let before = &aggregate.continuous.progress;
+        let stale: TimeSet =
+            before.stale.with(changed.ranges().chain(live)).ranges().map(|times| grid.around(times)).collect();
+        let stale = stale.with(refresh.is_forced.then_some(refresh.window));
+        let due = stale.within(refresh.window);
+        if due.is_empty() {
+            let message = format!("continuous aggregate \"{}\" is already up-to-date", aggregate.object.name);
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            return Ok(());
+        }
+        for range in portions(&due, &aggregate, &grid, &catalog) {
+            let written =
+                Box::pin(self.write_difference(&aggregate, range, &catalog, snapshot.stamp(), cancel)).await?;
+            let Written { computed, deleted, inserted } = written;
+            self.notice(
+                "LOG",
+                SUCCESSFUL_COMPLETION,
+                format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
+            );
+        }
+        let progress = Progress {
+            revision: before.revision + 1,
+            snapshot: snapshot.ts,
+            watermark: self.watermark(&aggregate, &grid, cancel).await?,
+            stale: times_of(&stale.without(refresh.window), &grid).with(live).bounded(),
+        };
+        let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
+        let read_chunks =
+            catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
+        self.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
+    }
+
+    /// Locks the aggregate's oldest chunk. This only saves work: the catalog refuses the second of two refreshes.
+    async fn await_other_refresh(&mut self, view: u32, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let oldest = catalog.view.chunks_of(find(&catalog, view)?.materialization.id).map(|chunk| chunk.id).min();
+        let Some(oldest) = oldest else { return Ok(()) };
+        let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.transactions.begin());
+        cancellable(cancel, writes.lock_all(oldest, None, wait)).await
+    }
+
+    /// The times of the source's changes since the last refresh. A change of a joined table concerns all times.
+    async fn changed_times(
+        &self,
+        aggregate: &Aggregate,
+        catalog: &StatementCatalog,
+        snapshot: Ts,
+    ) -> Result<TimeSet, SqlError> {
+        let (progress, time) = (&aggregate.continuous.progress, &time_column(&aggregate.source)?.sql_type);
+        let mut chunks = Vec::new();
+        for table in aggregate.relations()?.iter().filter_map(|name| catalog.storage(name)) {
+            let fresh = catalog.view.chunks_of(table.id).filter(|chunk| !progress.stale.covers(chunk.range));
+            chunks.extend(fresh.map(|chunk| chunk.id));
+        }
+        let changes = self.gateway.cluster.changes_of(&chunks, progress.snapshot, snapshot).await?;
+        let range = |change: &wire::ChangedTimes| {
+            let chunk = catalog.view.chunk(change.chunk.into()).filter(|chunk| chunk.table == aggregate.source.id);
+            chunk.map_or(TimeRange::ALL, |chunk| range_of(change.min, change.max, time).within(chunk.range))
+        };
+        Ok(changes.iter().map(range).collect())
+    }
+
+    async fn watermark(
+        &mut self,
+        aggregate: &Aggregate,
+        grid: &BucketGrid,
+        cancel: &CancellationToken,
+    ) -> Result<TimeUs, SqlError> {
+        let bucket = time_column(&aggregate.materialization)?;
+        let query = format!("SELECT max({}) FROM {}", quote_identifier(&bucket.name), path(&aggregate.materialization));
+        let last = numbers_of_times(self.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
+        Ok(last.map_or(TimeUs::NEG_INFINITY, |last| grid.after(range_of(last, last, &bucket.sql_type).start)))
+    }
+}
+
+fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, Refusal> {
+    catalog
+        .aggregate_by_oid(view)
+        .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
+}
+
+/// The range with two stored values of a time column. It is not empty, even for `infinity`.
+fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
+    let us = |value: i64| match time {
+        SqlType::Date => date_time(value.clamp(i32::MIN.into(), i32::MAX.into()) as i32).0,
+        _ => value,
+    };
+    TimeRange { start: TimeUs(us(min).min(i64::MAX - 1)), end: TimeUs(us(max).saturating_add(1)) }
+}
+
+fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {
+    buckets.ranges().flat_map(|range| grid.times_of(range).ranges().collect::<Vec<_>>()).collect()
+}
+
+/// Cuts ranges where chunks of the materialization begin, since a portion's stored rows take memory.
+fn portions(due: &TimeSet, aggregate: &Aggregate, grid: &BucketGrid, catalog: &StatementCatalog) -> Vec<TimeRange> {
+    let chunks = catalog.view.chunks_of(aggregate.materialization.id);
+    let cuts: BTreeSet<TimeUs> = chunks.map(|chunk| grid.ceil(chunk.range.start)).collect();
+    let mut portions = Vec::new();
+    for TimeRange { mut start, end } in due.ranges() {
+        for cut in cuts.range(start..end).copied().chain([end]) {
+            portions.extend((start < cut).then_some(TimeRange { start, end: cut }));
+            start = cut;
+        }
+    }
+    portions
+}

@@ -1,0 +1,324 @@
+//! CREATE TABLE and CREATE TABLE AS. A statement by itself is one catalog entry. Within a transaction the table is
+//! created in the workspace, where it takes rows, and gets its name at the commit.
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::scalar::ScalarValue;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
+use meridian_planner_logical::plan::{Planning, bind, output_columns};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, OnCommit};
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
+use meridian_planner_syntax::statements::sequences::of_type;
+use meridian_planner_syntax::statements::table_options;
+use meridian_proto::catalog::{Table, TableKind, table_of_batch};
+use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
+use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::schema::{Column, TableSchema};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
+use meridian_proto::workspace::private_namespace;
+use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::alter_column::check_column_name;
+use super::constraints::add_constraints;
+use super::done;
+use crate::query::types_of;
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn create_table(
+        &mut self,
+        create: &CreateTable,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
+        if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
+            for statement in self.parse(&table_options::script(&create.options, &name)?)? {
+                Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+            }
+        }
+        Ok(done("CREATE TABLE"))
+    }
+
+    /// Creates a table with the columns of a query, and inserts the query's rows.
+    pub(crate) async fn create_table_as(
+        &mut self,
+        create: &CreateTableAs,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        // The query keeps this catalog, in which the new table shadows no name.
+        let catalog = self.catalog_now(cancel).await?;
+        let columns = columns_of_query(create, &self.planning(&catalog).with_parameters(parameters), parameters)?;
+        let table = CreateTable {
+            table: create.table.clone(),
+            columns,
+            on_commit: create.on_commit,
+            if_not_exists: create.if_not_exists,
+            ..CreateTable::default()
+        };
+        let Some(table) = self.new_table(&table, false, cancel).await?.filter(|_| create.has_rows) else {
+            return Ok(done("CREATE TABLE AS"));
+        };
+        let source = InsertSource::Query(Arc::clone(&create.query));
+        let insert = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
+        let mut writer = self.writer_for(&insert, parameters, cancel).await?;
+        writer.catalog = catalog;
+        self.insert_query(&mut writer, &insert, &create.query, &[], parameters).await?;
+        Ok(Outcome::Done { tag: format!("SELECT {}", self.finish(writer).await?) })
+    }
+
+    /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.
+    async fn new_table(
+        &mut self,
+        create: &CreateTable,
+        is_all: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Option<Name>, SqlError> {
+        self.check_may_write("CREATE TABLE")?;
+        let catalog = self.catalog_for_new(&create.table, cancel).await?;
+        let namespace = catalog.namespace_for_new(&create.table)?;
+        if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
+            return self.skip_if(create.if_not_exists, taken).map(|()| None);
+        }
+        let (mut table, sequences) = defined(create, namespace, &catalog)?;
+        self.qualify_expressions(&mut table, &catalog);
+        self.check_expressions(&table, &catalog)?;
+        let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+        if is_all {
+            match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {
+                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(create.if_not_exists, taken)?,
+                proposed => drop(proposed?),
+            }
+            return Ok(Some(name));
+        }
+        let referenced: Vec<TableId> =
+            table.constraints.iter().filter_map(Constraint::foreign).map(|of| of.table).collect();
+        for other in referenced.into_iter().filter(|other| *other != table.id) {
+            self.hold_referenced(other, cancel).await?;
+        }
+        let id = self.create_private(table, &catalog).await?;
+        self.note_on_commit(id, create.on_commit);
+        for sequence in sequences {
+            self.keep_new_object(owned_by(sequence, id), &catalog).await?;
+        }
+        Ok(Some(name))
+    }
+
+    pub(crate) async fn create_private(
+        &mut self,
+        mut table: Table,
+        catalog: &StatementCatalog,
+    ) -> Result<TableId, SqlError> {
+        let namespace = private_namespace(self.workspace().await?);
+        let name = free_name(&table.name, |name| catalog.view.table_by_name(&namespace, name).is_none());
+        let create = CreateTableCommand {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            columns: table.schema.columns.clone(),
+            ..CreateTableCommand::default()
+        };
+        let (_, view) = self.propose_private(Command::CreateTable(create)).await?;
+        let stored = view
+            .table_by_name(&namespace, &name)
+            .ok_or_else(|| Refusal::Aborted("its workspace was closed".to_owned()))?;
+        (table.id, table.group, table.created) = (stored.id, stored.group, stored.created);
+        let first = if table.constraints.is_empty() { 0 } else { self.allocate_oids(table.constraints.len()).await? };
+        for (oid, constraint) in (first..).zip(&mut table.constraints) {
+            constraint.oid = oid;
+            if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
+                && foreign.table == TableId(0)
+            {
+                foreign.table = stored.id;
+            }
+        }
+        let access = Self::ownership(catalog, &relation_name(&table.namespace, &table.name), ObjectClass::Relation);
+        self.open_mut()?.overlay_mut().created.push(stored.id);
+        self.keep_table(table)?;
+        access.into_iter().try_for_each(|command| self.keep(command))?;
+        Ok(stored.id)
+    }
+}
+
+/// The table that a statement defines, and the sequences of its columns.
+pub(crate) fn defined(
+    create: &CreateTable,
+    namespace: String,
+    catalog: &StatementCatalog,
+) -> Result<(Table, Vec<Object>), SqlError> {
+    let mut table = Table {
+        id: TableId(0),
+        namespace,
+        name: create.table.name.clone(),
+        schema: TableSchema { version: SchemaVersion(1), columns: Vec::new() },
+        kind: TableKind::Reference,
+        group: GroupId(0),
+        replication_factor: 1,
+        created: CatalogVersion(0),
+        last_column: ColumnId(0),
+        constraints: Vec::new(),
+        generated: Vec::new(),
+    };
+    let (mut sequences, mut specs) = (Vec::new(), create.constraints.clone());
+    if let Some(like) = &create.like {
+        copy_like(like, &mut table, &mut sequences, &mut specs, catalog)?;
+    }
+    for (position, column) in create.columns.iter().enumerate() {
+        let (own, id) = (ColumnId(position as u16 + 1), ColumnId(table.schema.columns.len() as u16 + 1));
+        check_column_name(&table, &column.name)?;
+        let mut column = Column { id, ..column.clone() };
+        if let Some((_, name)) = create.user_types.iter().find(|(of, _)| *of == position) {
+            column.modifier = Some(catalog.enum_modifier(name)?);
+        }
+        if let Some((_, sequence)) = create.sequences.iter().find(|(of, _)| *of == own) {
+            sequences.push(sequence_for(&table, &mut column, sequence, None, catalog));
+        }
+        let generated = create.generated.iter().filter(|of| of.column == own);
+        table.generated.extend(generated.map(|of| Generated { column: id, kind: of.kind.clone() }));
+        table.schema.columns.push(column);
+    }
+    table.last_column = ColumnId(table.schema.columns.len() as u16);
+    add_constraints(&mut table, &specs, catalog)?;
+    Ok((table, sequences))
+}
+
+fn copy_like(
+    like: &Like,
+    table: &mut Table,
+    sequences: &mut Vec<Object>,
+    specs: &mut Vec<ConstraintSpec>,
+    catalog: &StatementCatalog,
+) -> Result<(), SqlError> {
+    let model = without_hidden(catalog.target(&like.table)?);
+    catalog.check_table(&model, Privileges::SELECT)?;
+    for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
+        let kind = model.generated(original.id);
+        let default = original.default.clone().filter(|_| like.includes("defaults") && kind.is_none());
+        let mut column = Column { id, default, ..original.clone() };
+        let is_identity = matches!(kind, Some(GeneratedKind::Identity { .. }));
+        if let Some(kind) = kind.filter(|_| like.includes(if is_identity { "identity" } else { "generated" })) {
+            table.generated.push(Generated { column: id, kind: kind.clone() });
+            if is_identity {
+                sequences.push(sequence_for(table, &mut column, &of_type(&original.sql_type)?, None, catalog));
+            }
+        }
+        table.schema.columns.push(column);
+    }
+    for constraint in &model.constraints {
+        let (name, kind) = match &constraint.kind {
+            ConstraintKind::Check(text) if like.includes("constraints") => {
+                (Some(constraint.name.clone()), SpecKind::Check(text.clone()))
+            }
+            ConstraintKind::Key(key) if like.includes("indexes") => (None, SpecKind::Key(key.clone())),
+            ConstraintKind::Index(text) if like.includes("indexes") => (None, SpecKind::Index(text.clone())),
+            _ => continue,
+        };
+        let columns =
+            constraint.columns.iter().filter_map(|id| model.schema.column(*id)).map(|of| of.name.clone()).collect();
+        specs.push(ConstraintSpec { name, columns, kind });
+    }
+    Ok(())
+}
+
+fn columns_of_query(
+    create: &CreateTableAs,
+    planning: &Planning,
+    parameters: &[ScalarValue],
+) -> Result<Vec<Column>, SqlError> {
+    let plan = planning.analyze(bind(planning.query(&create.query, &types_of(parameters))?, parameters)?)?;
+    columns_of_plan(&plan, &create.columns)
+}
+
+/// The columns of a table for a plan's rows. `names` replace the first names.
+pub(crate) fn columns_of_plan(plan: &LogicalPlan, names: &[String]) -> Result<Vec<Column>, SqlError> {
+    let found = output_columns(plan)?;
+    if names.len() > found.len() {
+        return Err(SqlError::new(SYNTAX_ERROR, "too many column names were specified"));
+    }
+    let column = |(index, found): (usize, OutputColumn)| Column {
+        id: ColumnId(0),
+        name: names.get(index).cloned().unwrap_or(found.name),
+        // The digits of a computed numeric are no limit for later rows.
+        sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {
+            SqlType::Numeric(None)
+        } else {
+            found.sql_type
+        },
+        not_null: false,
+        default: None,
+        modifier: Modifier::of_field(plan.schema().field(index)),
+    };
+    Ok(found.into_iter().enumerate().map(column).collect())
+}
+
+fn commands_of(table: Table, sequences: Vec<Object>, catalog: &StatementCatalog) -> Vec<Command> {
+    let Table { namespace, name, schema, constraints, generated, .. } = table;
+    let mut access = Session::ownership(catalog, &relation_name(&namespace, &name), ObjectClass::Relation);
+    let mut commands = vec![Command::CreateTable(CreateTableCommand {
+        namespace,
+        name,
+        columns: schema.columns,
+        if_not_exists: false,
+        constraints,
+        generated,
+    })];
+    for sequence in sequences {
+        access.extend(Session::ownership(
+            catalog,
+            &relation_name(&sequence.namespace, &sequence.name),
+            ObjectClass::Sequence,
+        ));
+        commands.push(Command::CreateObject {
+            object: owned_by(sequence, table_of_batch(0)),
+            replaces: false,
+            if_not_exists: false,
+        });
+    }
+    [commands, access].concat()
+}
+
+/// The sequence of a serial or identity column, which becomes the column's DEFAULT.
+pub(crate) fn sequence_for(
+    table: &Table,
+    column: &mut Column,
+    sequence: &Sequence,
+    name: Option<String>,
+    catalog: &StatementCatalog,
+) -> Object {
+    let is_free = |name: &str| catalog.check_free(&table.namespace, name).is_ok();
+    let name = name.unwrap_or_else(|| free_name(&format!("{}_{}_seq", table.name, column.name), is_free));
+    let kind = ObjectKind::Sequence(Sequence { owner: Some((table.id, column.id)), ..sequence.clone() });
+    let object = Object { oid: 0, namespace: table.namespace.clone(), name, kind };
+    column.default = Some(next_value_of(&object));
+    object
+}
+
+pub(crate) fn next_value_of(sequence: &Object) -> String {
+    let path = format!("{}.{}", quote_identifier(&sequence.namespace), quote_identifier(&sequence.name));
+    format!("nextval('{}')", path.replace('\'', "''"))
+}
+
+fn owned_by(mut object: Object, table: TableId) -> Object {
+    if let ObjectKind::Sequence(Sequence { owner: Some((owner, _)), .. }) = &mut object.kind {
+        *owner = table;
+    }
+    object
+}
+
+/// The name, with a number if it is taken.
+fn free_name(base: &str, is_free: impl Fn(&str) -> bool) -> String {
+    let mut names = std::iter::once(base.to_owned()).chain((1..).map(|number| format!("{base}{number}")));
+    names.find(|name| is_free(name)).unwrap_or_default()
+}
+
+pub(crate) fn relation_name(namespace: &str, name: &str) -> ObjectName {
+    ObjectName::Relation { namespace: namespace.to_owned(), name: name.to_owned() }
+}

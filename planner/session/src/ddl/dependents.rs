@@ -1,0 +1,296 @@
+//! Objects that depend on others: views on relations, foreign keys on keys, columns on types and sequences. They refuse
+//! a DROP, or go with it under CASCADE.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::Constraint;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
+use meridian_proto::table_lock::LockMode;
+use meridian_proto::{ColumnId, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::referring;
+use super::objects::kind_of;
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    pub(crate) async fn remove_tables(
+        &mut self,
+        tables: &[Arc<Table>],
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.lock_for_drop(tables, cancel).await?;
+        for table in tables {
+            let (catalog, what) = (self.describing_catalog(false).await?, format!("table {}", table.name));
+            if let Some(aggregate) = catalog.aggregate_in(table.id) {
+                let message =
+                    format!("cannot drop {what} because continuous aggregate {} requires it", aggregate.object.name);
+                return Err(
+                    SqlError::new(DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("Use DROP MATERIALIZED VIEW.")
+                );
+            }
+            for (other, constraint) in referring(&catalog, table.id) {
+                if tables.iter().all(|dropped| dropped.id != other.id) {
+                    self.cascade_to(
+                        cascade,
+                        &what,
+                        &format!("constraint {} on table {}", constraint.name, other.name),
+                    )?;
+                }
+                if other.id != table.id {
+                    self.lock_definition(&other, LockMode::AccessExclusive, &catalog, cancel).await?;
+                    self.forget_constraint(other.id, &constraint.name).await?;
+                }
+            }
+            self.remove_views(views_of(&catalog, &table.namespace, &table.name), &what, cascade, cancel).await?;
+            self.remove_routines_of_type((&table.namespace, &table.name), &what, cascade, cancel).await?;
+            self.keep(Command::DropTable {
+                namespace: table.namespace.clone(),
+                name: table.name.clone(),
+                if_exists: true,
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove_views(
+        &mut self,
+        views: Vec<Arc<Object>>,
+        of: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        views.iter().try_for_each(|view| self.cascade_to(cascade, of, &format!("view {}", view.name)))?;
+        self.remove_objects(&views, true, cancel).await
+    }
+
+    pub(crate) fn remove_objects<'a>(
+        &'a mut self,
+        objects: &'a [Arc<Object>],
+        cascade: bool,
+        cancel: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            for object in objects {
+                let catalog = self.describing_catalog(false).await?;
+                if catalog.overlay.dropped_objects.contains(&object.oid) {
+                    continue;
+                }
+                let what = format!("{} {}", kind_of(object).word(), object.name);
+                self.remove_routines_of_type((&object.namespace, &object.name), &what, cascade, cancel).await?;
+                match object.kind {
+                    ObjectKind::Routine(_) => self.detach_routine(object, &what, cascade, cancel).await?,
+                    ObjectKind::Trigger(ref trigger) => {
+                        if let Some(table) = catalog.table(trigger.table) {
+                            self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                        }
+                    }
+                    ObjectKind::View(_) => {
+                        let mut views = views_of(&catalog, &object.namespace, &object.name);
+                        views.retain(|view| !objects.contains(view));
+                        self.remove_views(views, &what, cascade, cancel).await?;
+                    }
+                    ObjectKind::Schema => {
+                        let (tables, others) = members(&catalog, &object.name);
+                        let tables = tables.iter().map(|of| format!("table {}", path(of)));
+                        let mut all = tables.chain(
+                            others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)),
+                        );
+                        all.try_for_each(|member| self.cascade_to(cascade, &what, &member))?;
+                        self.empty_schema(&object.name, cancel).await?;
+                    }
+                    ObjectKind::Enum(_) | ObjectKind::Sequence(_) => {
+                        self.detach_columns(object, &what, cascade, cancel).await?
+                    }
+                }
+                self.keep(Command::DropObject { oid: object.oid })?;
+                if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
+                    self.remove_tables(&[table], cascade, cancel).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) async fn empty_schema(&mut self, namespace: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let (tables, objects) = members(&self.catalog_now(cancel).await?, namespace);
+        self.remove_tables(&tables, true, cancel).await?;
+        self.remove_objects(&objects, true, cancel).await
+    }
+
+    /// Drops the columns of a type, or the defaults that use a sequence.
+    async fn detach_columns(
+        &mut self,
+        object: &Object,
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        for table in catalog.tables() {
+            for column in &table.schema.columns {
+                let user = format!("column {} of table {}", column.name, table.name);
+                if column.modifier == Some(Modifier::Enum(object.oid)) {
+                    self.cascade_to(cascade, what, &user)?;
+                    self.drop_column(table.id, &column.name, true, cancel).await?;
+                    self.store_columns(table.id, cancel).await?;
+                } else if takes_values_of(column, object, &catalog) {
+                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
+                    self.set_default(table.id, &column.name, None).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops a constraint or an index, and the foreign keys that need it.
+    pub(crate) async fn remove_constraint(&mut self, id: TableId, name: &str, cascade: bool) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        for (other, constraint) in referring(&catalog, id) {
+            let serves = |key: &Constraint| {
+                key.name != name && constraint.foreign().is_some_and(|of| key.is_key_of(&of.columns))
+            };
+            if !table.constraints.iter().any(serves) {
+                let what = format!("constraint {name} on table {}", table.name);
+                self.cascade_to(cascade, &what, &format!("constraint {} on table {}", constraint.name, other.name))?;
+                self.forget_constraint(other.id, &constraint.name).await?;
+            }
+        }
+        self.forget_constraint(id, name).await
+    }
+
+    pub(crate) async fn forget_constraint(&mut self, id: TableId, name: &str) -> Result<(), SqlError> {
+        let (mut table, _) = self.definition(id).await?;
+        table.constraints.retain(|constraint| constraint.name != name);
+        self.keep_table(table)
+    }
+
+    /// Makes views read another text in place of a relation. `replacement` gets a view's query.
+    pub(crate) fn redirect_views(
+        &mut self,
+        catalog: &StatementCatalog,
+        (namespace, name): (&str, &str),
+        replacement: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), SqlError> {
+        for object in views_of(catalog, namespace, name) {
+            let ObjectKind::View(view) = &object.kind else { continue };
+            let Some(text) = replacement(&view.query) else { continue };
+            let query =
+                map_relations(&view.query, &mut |read| is_relation(read, namespace, name).then(|| text.clone()))?;
+            self.keep(Command::AlterObject(Object {
+                kind: ObjectKind::View(View { query, ..view.clone() }),
+                ..Object::clone(&object)
+            }))?;
+        }
+        Ok(())
+    }
+
+    /// Names of the columns of a view's query if a table had this definition; `None` if the query would fail.
+    pub(crate) fn columns_with(&self, query: &str, table: &Table, catalog: &StatementCatalog) -> Option<Vec<String>> {
+        let mut catalog =
+            StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() };
+        Arc::make_mut(&mut catalog.overlay).altered.insert(table.id, Arc::new(table.clone()));
+        let plan = uninterrupted(|| self.planning(&catalog).query(parse_query_text(query).ok()?.as_ref(), &[]).ok())?;
+        Some(plan.schema().field_names())
+    }
+
+    pub(crate) fn reads_column(
+        &self,
+        query: &str,
+        table: &Table,
+        column: ColumnId,
+        catalog: &StatementCatalog,
+    ) -> bool {
+        let mut without = table.clone();
+        without.schema.columns.retain(|of| of.id != column);
+        self.columns_with(query, &without, catalog) != self.columns_with(query, table, catalog)
+    }
+
+    /// The views that read a column.
+    pub(crate) fn views_of_column(
+        &self,
+        table: &Table,
+        column: ColumnId,
+        catalog: &StatementCatalog,
+    ) -> Vec<Arc<Object>> {
+        let mut views = views_of(catalog, &table.namespace, &table.name);
+        views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if self.reads_column(&view.query, table, column, catalog)));
+        views
+    }
+
+    pub(crate) fn cascade_to(&mut self, cascade: bool, dropped: &str, dependent: &str) -> Result<(), SqlError> {
+        if !cascade {
+            return Err(SqlError::new(
+                DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("cannot drop {dropped} because other objects depend on it"),
+            )
+            .with_detail(format!("{dependent} depends on {dropped}"))
+            .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+        }
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("drop cascades to {dependent}"));
+        Ok(())
+    }
+}
+
+/// Refuses a new definition with which a view would read itself.
+pub(crate) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let mut readers = vec![Arc::new(view.clone())];
+    while let Some(reader) = readers.pop() {
+        if reads(view, &reader.namespace, &reader.name) {
+            return Err(SqlError::new(
+                INVALID_OBJECT_DEFINITION,
+                format!("infinite recursion detected in rules for relation \"{}\"", view.name),
+            ));
+        }
+        readers.extend(views_of(catalog, &reader.namespace, &reader.name));
+    }
+    Ok(())
+}
+
+/// Whether a column's DEFAULT is the next value of a sequence.
+pub(crate) fn takes_values_of(column: &Column, sequence: &Object, catalog: &StatementCatalog) -> bool {
+    let named = || {
+        let text = column.default.as_ref()?.strip_prefix("nextval('")?.rsplit_once('\'')?.0;
+        catalog.object(&Name::parse(&text.replace("''", "'")).ok()?)
+    };
+    named().is_some_and(|named| named.oid == sequence.oid)
+}
+
+fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<Object>>) {
+    let (mut tables, mut objects) = (catalog.tables(), catalog.objects());
+    tables.retain(|table| table.namespace == namespace);
+    objects.retain(|object| object.namespace == namespace && object.kind != ObjectKind::Schema);
+    (tables, objects)
+}
+
+pub(crate) fn views_of(catalog: &StatementCatalog, namespace: &str, name: &str) -> Vec<Arc<Object>> {
+    catalog.objects().into_iter().filter(|object| reads(object, namespace, name)).collect()
+}
+
+fn reads(object: &Object, namespace: &str, name: &str) -> bool {
+    let ObjectKind::View(view) = &object.kind else { return false };
+    let mut is_read = false;
+    let visited = map_relations(&view.query, &mut |read| {
+        is_read |= is_relation(read, namespace, name);
+        None
+    });
+    visited.is_ok() && is_read
+}
+
+fn is_relation(read: &Name, namespace: &str, name: &str) -> bool {
+    read.name == name && read.schema.as_deref().unwrap_or(PUBLIC) == namespace
+}

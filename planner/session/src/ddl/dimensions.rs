@@ -1,0 +1,204 @@
+//! `add_dimension` and `set_number_partitions`. A space key stays in one slot for all times, so only an empty
+//! hypertable gets other slots. A later number of partitions and further range dimensions are only recorded.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray, Int32Array, RecordBatch, StringArray};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, record_field};
+use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
+use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::sqlstate::{
+    DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::hypertable::{Seals, check_range_type, interval_of};
+use super::named_column;
+use crate::query::columns::{call_columns, schema_of};
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::ready;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    pub(crate) async fn change_space(
+        &mut self,
+        call: &SpaceCall,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(call.function)?;
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let table = catalog.target(&call.table)?;
+        catalog.check_table_owner(&table)?;
+        let Some(hypertable) = table.hypertable() else {
+            return Err(SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name)));
+        };
+        if let Some(column) = call.added.as_ref().filter(|column| position_of(&table, hypertable, column).is_some()) {
+            let message = format!("column \"{column}\" is already a dimension");
+            if !call.if_not_exists {
+                return Err(SqlError::new(DUPLICATE_DIMENSION, message));
+            }
+            self.notice("NOTICE", DUPLICATE_DIMENSION, format!("{message}, skipping"));
+            return answer(call, &table, hypertable, false);
+        }
+        let dimension = dimension_of(call, &table, hypertable)?;
+        let mut changed = hypertable.clone();
+        changed.declared = hypertable.further_dimensions();
+        changed.declare(&[dimension]);
+        match (dimension.division, self.has_rows(&table, &snapshot, cancel).await?) {
+            (_, true) if call.added.is_some() => return Err(not_empty(&table)),
+            (_, true) => {
+                let (name, slots) = (&table.name, table.space_cells().iter().product::<u32>());
+                let message =
+                    format!("hypertable \"{name}\" has rows and keeps its {slots} slots, also for new chunks");
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            }
+            (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &snapshot, cancel).await?,
+            (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
+        }
+        changed.declared.retain(|dimension| !hypertable.declared.contains(dimension));
+        self.declare_dimensions(&table, changed.declared)?;
+        answer(call, &table, hypertable, true)
+    }
+
+    /// Gives an empty table the slots of these dimensions: a table of this transaction now, any other at the commit.
+    async fn change_slots(
+        &mut self,
+        table: &Table,
+        dimensions: &[Dimension],
+        snapshot: &StatementSnapshot,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let hashed = |of: &Dimension| match of.division {
+            Division::Partitions(count) => Some((column_name(table, of.column), Some(count))),
+            Division::Interval(_) => None,
+        };
+        let change = DimensionChange::Space(dimensions.iter().filter_map(hashed).collect());
+        if !self.open_mut()?.overlay().created.contains(&table.id) {
+            self.open_mut()?.overlay_mut().repartitioned.push(table.id);
+            return self.keep(command(table, change, vec![]));
+        }
+        let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
+        self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)
+    }
+
+    /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
+    async fn add_range(&mut self, table: &Table, column: ColumnId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let name = column_name(table, column);
+        let alter = format!("ALTER TABLE {} ALTER COLUMN {} SET NOT NULL", path(table), quote_identifier(&name));
+        for statement in self.parse(&alter)? {
+            Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+        }
+        let message = format!("range dimension \"{name}\" is recorded, but only the first one divides chunks");
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        Ok(())
+    }
+
+    /// Keeps declarations for the commit, and shows them to the transaction.
+    fn declare_dimensions(&mut self, table: &Arc<Table>, dimensions: Vec<Dimension>) -> Result<(), SqlError> {
+        let shown = self.open_mut()?.overlay_mut().altered.entry(table.id).or_insert_with(|| Arc::clone(table));
+        if let TableKind::Hypertable(hypertable) = &mut Arc::make_mut(shown).kind {
+            hypertable.declare(&dimensions);
+        }
+        self.keep(command(table, DimensionChange::Declare(dimensions), vec![]))
+    }
+
+    /// Whether a table has a row that the statement sees.
+    pub(crate) async fn has_rows(
+        &mut self,
+        table: &Table,
+        snapshot: &StatementSnapshot,
+        cancel: &CancellationToken,
+    ) -> Result<bool, SqlError> {
+        if snapshot.view.chunks_of(table.id).next().is_none() {
+            return Ok(false);
+        }
+        Ok(self.rows_of(&format!("SELECT 1 FROM {} LIMIT 1", path(table)), cancel).await?.num_rows() > 0)
+    }
+}
+
+fn command(table: &Table, change: DimensionChange, sealed: Seals) -> Command {
+    let (namespace, table) = (table.namespace.clone(), table.name.clone());
+    Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed })
+}
+
+fn not_empty(table: &Table) -> SqlError {
+    SqlError::unsupported(format!("hypertable \"{}\" has tuples or empty chunks", table.name))
+        .with_detail("Only a hypertable without rows can get another dimension.")
+}
+
+fn column_name(table: &Table, column: ColumnId) -> String {
+    table.schema.column(column).map(|column| column.name.clone()).unwrap_or_default()
+}
+
+/// Position of a column among all dimensions, from 0.
+fn position_of(table: &Table, hypertable: &Hypertable, name: &str) -> Option<usize> {
+    let further = hypertable.further_dimensions().into_iter().map(|dimension| dimension.column);
+    std::iter::once(hypertable.time_column).chain(further).position(|column| column_name(table, column) == name)
+}
+
+/// The dimension that a call adds or changes.
+fn dimension_of(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Result<Dimension, SqlError> {
+    let name = call.added.clone().map_or_else(|| hashed_column(call, table, hypertable), Ok)?;
+    let column = named_column(table, &name)?;
+    let division = match call.partitioning {
+        Partitioning::Hash(count) => Division::Partitions(count),
+        Partitioning::Range(interval) => {
+            check_range_type(column)?;
+            Division::Interval(interval_of(interval, &column.sql_type)?)
+        }
+    };
+    Ok(Dimension { column: column.id, division })
+}
+
+/// The column whose number of partitions a call sets.
+fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Result<String, SqlError> {
+    let hashed =
+        hypertable.further_dimensions().into_iter().filter(|of| matches!(of.division, Division::Partitions(_)));
+    let is_meant = |name: &String| call.dimension.as_ref().is_none_or(|dimension| dimension == name);
+    let mut names = hashed.map(|of| column_name(table, of.column)).filter(is_meant);
+    match (names.next(), names.next()) {
+        (Some(name), None) => Ok(name),
+        (Some(_), Some(_)) => {
+            let message = format!("hypertable \"{}\" has multiple space dimensions", table.name);
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, message)
+                .with_hint("An explicit dimension name must be specified."))
+        }
+        (None, _) => {
+            let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
+            Err(SqlError::new(DIMENSION_NOT_EXIST, message))
+        }
+    }
+}
+
+/// The row that TimescaleDB's function returns. A dimension's id is its number within the table.
+fn answer(call: &SpaceCall, table: &Table, hypertable: &Hypertable, created: bool) -> Result<Outcome, SqlError> {
+    let columns = call_columns(call.function, call.as_table, call.generalized);
+    let schema = Arc::new(schema_of(&columns));
+    let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
+    let Some(column) = &call.added else {
+        let batch = RecordBatch::try_new(Arc::clone(&schema), vec![text("")])?;
+        return Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" });
+    };
+    let id = 1 + position_of(table, hypertable, column).unwrap_or(1 + hypertable.further_dimensions().len()) as i32;
+    let arrays: Vec<ArrayRef> = if call.as_table {
+        let id: ArrayRef = Arc::new(Int32Array::from(vec![id]));
+        let created: ArrayRef = Arc::new(BooleanArray::from(vec![created]));
+        if call.generalized {
+            vec![id, created]
+        } else {
+            vec![id, text(&table.namespace), text(&table.name), text(column), created]
+        }
+    } else {
+        let flag = if created { "t" } else { "f" };
+        let names = [&table.namespace, &table.name, column].map(|name| record_field(name)).join(",");
+        vec![text(&if call.generalized { format!("({id},{flag})") } else { format!("({id},{names},{flag})") })]
+    };
+    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
+    Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" })
+}

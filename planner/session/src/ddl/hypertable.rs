@@ -1,0 +1,400 @@
+//! `create_hypertable`. The table must be empty, and its chunks are sealed to keep it so until the catalog has changed.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int32Array, RecordBatch, StringArray};
+use arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
+use futures::StreamExt;
+use meridian_client::cluster::{CatalogView, Sealed};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, record_field};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::{ChunkInterval, ComputedCall, HypertableCall};
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
+use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE,
+    SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN,
+};
+use meridian_proto::time::US_PER_DAY;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::{foreign_to_hypertable, ids, referring};
+use crate::query::columns::{call_columns, computed_columns, schema_of};
+use crate::session::Session;
+use crate::statement_snapshot::meta_deadline;
+use crate::stream::{check, ready};
+
+/// Sealed chunks with their epochs.
+pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
+
+/// Maximum number of attempts to seal the chunks of a table that is being written to.
+const SEAL_TRIES_MAX: u32 = 5;
+
+impl Session {
+    /// Computes the arguments, runs the call with them, and picks the columns of its result.
+    pub(crate) async fn computed_call(
+        &mut self,
+        call: &ComputedCall,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let ((positions, columns), mut results) = (computed_columns(call)?, Vec::new());
+        for values in self.computed_arguments(call, parameters, cancel).await? {
+            if let Outcome::Rows { rows, .. } =
+                Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await?
+            {
+                results.push(rows);
+            }
+        }
+        let created = call.created;
+        let rows = futures::stream::iter(results).flatten().map(move |row| {
+            let row = row?;
+            let flag = row.column_by_name("created").map(|flag| flag.as_boolean().value(0));
+            Ok(row.slice(0, usize::from(created.is_none() || created == flag)).project(&positions)?)
+        });
+        let rows = rows.boxed();
+        Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag: "SELECT" })
+    }
+
+    /// The computed arguments of each call, as texts.
+    async fn computed_arguments(
+        &mut self,
+        call: &ComputedCall,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Vec<Vec<Option<String>>>, SqlError> {
+        let Some(query) = call.query.as_deref().map(parse_query_text).transpose()? else { return Ok(vec![Vec::new()]) };
+        let planned = Box::pin(self.plan_query(&query, parameters, cancel)).await?;
+        let rows = self.all_rows(planned.plan, cancel).await?;
+        let mut calls = vec![Vec::new(); rows.num_rows()];
+        for column in rows.columns() {
+            let texts = arrow::compute::cast(column, &DataType::Utf8)?;
+            calls.iter_mut().zip(texts.as_string::<i32>()).for_each(|(call, text)| call.push(text.map(str::to_owned)));
+        }
+        Ok(calls)
+    }
+
+    pub(crate) async fn create_hypertable(
+        &mut self,
+        call: &HypertableCall,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(call.function)?;
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let table = catalog.target(&call.table)?;
+        catalog.check_table_owner(&table)?;
+        if let Some(hypertable) = table.hypertable() {
+            let message = format!("table \"{}\" is already a hypertable", table.name);
+            if !call.if_not_exists {
+                return Err(SqlError::new(HYPERTABLE_EXISTS, message));
+            }
+            self.notice("NOTICE", HYPERTABLE_EXISTS, format!("{message}, skipping"));
+            return answer(call, &table, hypertable.id, false);
+        }
+        let command = command_of(call, &table, self.settings().replication_factor())?;
+        let mut partitioned = partitioned(&table, &command, &catalog)?;
+        let has_rows = self.has_rows(&table, &snapshot, cancel).await?;
+        if has_rows && !call.migrate_data {
+            return Err(not_empty(&table.name));
+        }
+        let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
+        if time.is_some_and(|column| !column.not_null) {
+            let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
+        if has_rows || call.migrate_data && !catalog.overlay.created.contains(&table.id) {
+            return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
+        }
+        if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
+            let indexes = self.default_indexes(call, &table, &catalog).await?;
+            partitioned.constraints.extend_from_slice(&indexes);
+            self.keep(Command::CreateHypertable(CreateHypertable { indexes, ..command }))?;
+            self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
+            // The catalog numbers hypertables in order. So the id can be predicted before the commit.
+            let highest =
+                snapshot.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
+            let kept = self.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
+            return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
+        }
+        match self.partition(call, cancel).await? {
+            Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),
+            _ => answer(call, &table, 0, false),
+        }
+    }
+
+    /// Gives an empty table its dimensions at once. Within a transaction, the table must be one of the workspace.
+    pub(crate) async fn partition(
+        &mut self,
+        call: &HypertableCall,
+        cancel: &CancellationToken,
+    ) -> Result<Reply, SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let mut table = Arc::unwrap_or_clone(catalog.target(&call.table)?);
+        catalog.check_table_owner(&table)?;
+        let mut command = command_of(call, &table, self.settings().replication_factor())?;
+        command.indexes = self.default_indexes(call, &table, &catalog).await?;
+        // A table of the workspace gets all its constraints with the commit.
+        if self.transaction.is_some() && !command.indexes.is_empty() {
+            table.constraints.append(&mut command.indexes);
+            self.keep_table(table.clone())?;
+        }
+        let sealed = |stored: &Table, sealed| {
+            Command::CreateHypertable(CreateHypertable {
+                namespace: stored.namespace.clone(),
+                table: stored.name.clone(),
+                sealed,
+                ..command.clone()
+            })
+        };
+        self.propose_sealed(&table, sealed, || not_empty(&table.name), catalog.view.version(), cancel).await
+    }
+
+    /// Proposes new dimensions of a table, which drop its chunks. A row that is acknowledged after the check for rows
+    /// must not be deleted with its chunk (R17). So the chunks are sealed first, and the catalog accepts the change
+    /// only while exactly those seals hold.
+    pub(crate) async fn propose_sealed(
+        &mut self,
+        table: &Table,
+        command: impl Fn(&Table, Seals) -> Command,
+        not_empty: impl Fn() -> SqlError,
+        mut version: CatalogVersion,
+        cancel: &CancellationToken,
+    ) -> Result<Reply, SqlError> {
+        let gateway = Arc::clone(&self.gateway);
+        let cluster = &gateway.cluster;
+        // A table of the open transaction has its name in the workspace.
+        let stored = cluster.catalog.current().table(table.id).cloned();
+        for _ in 0..SEAL_TRIES_MAX {
+            check(cancel)?;
+            let sealed = match cluster.seal_table(table.id, version, meta_deadline()).await? {
+                Sealed::Empty(sealed) => sealed,
+                Sealed::Rows => return Err(not_empty()),
+                Sealed::Undecided => {
+                    let message = format!("table \"{}\" has rows of transactions that are not over", table.name);
+                    return Err(SqlError::new(OBJECT_IN_USE, message));
+                }
+            };
+            let proposed = cluster
+                .meta
+                .propose(command(stored.as_deref().unwrap_or(table), sealed.clone()), meta_deadline())
+                .await;
+            // Chunks that still exist are opened again. If the outcome is unknown, their nodes do that.
+            let is_applied = matches!(proposed, Ok((Reply::Hypertable { .. } | Reply::Done, _)));
+            if !is_applied && !matches!(proposed, Err(Refusal::OutcomeUnknown(_))) {
+                cluster.reopen(sealed);
+            }
+            match proposed {
+                Ok((reply, version)) => {
+                    if self.transaction.is_some() {
+                        self.adopt_dimensions(table, &*cluster.catalog.wait_for(version, meta_deadline()).await?)?;
+                    }
+                    self.tell_skipped(&reply);
+                    return Ok(reply);
+                }
+                // Since the seal, a chunk was created or its node was restarted.
+                Err(Refusal::Conflict(_)) => (_, version) = cluster.meta.timestamp(meta_deadline()).await?,
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        let message = format!("could not serialize access: table \"{}\" is being written to", table.name);
+        Err(SqlError::new(SERIALIZATION_FAILURE, message))
+    }
+
+    /// Shows the transaction the dimensions that its new table has got in the workspace.
+    fn adopt_dimensions(&mut self, table: &Table, view: &CatalogView) -> Result<(), SqlError> {
+        let Some(stored) = view.table(table.id) else { return Ok(()) };
+        let compression = table.hypertable().and_then(|hypertable| hypertable.compression.clone());
+        let declared = table.hypertable().map(|hypertable| hypertable.declared.clone()).unwrap_or_default();
+        let mut table = Table { kind: stored.kind.clone(), group: stored.group, ..table.clone() };
+        table.schema.version = stored.schema.version;
+        table.replication_factor = stored.replication_factor;
+        if let TableKind::Hypertable(hypertable) = &mut table.kind {
+            hypertable.compression = compression;
+            hypertable.declared = declared;
+            table.schema.columns.iter_mut().for_each(|column| column.not_null |= column.id == hypertable.time_column);
+        }
+        table.check_keys()?;
+        self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(table));
+        Ok(())
+    }
+
+    /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
+    /// Returns the chunks to reopen if the proposal is refused.
+    pub(crate) async fn seal_for(&self, ddl: &mut [Command]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
+        let mut all = Vec::new();
+        if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_) | Command::ChangeDimensions(_))) {
+            return Ok(all);
+        }
+        let cluster = &self.gateway.cluster;
+        let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
+        let view = cluster.catalog.wait_for(version, meta_deadline()).await?;
+        for (table, seals) in ddl.iter_mut().filter_map(|command| seals_of(command, &view)) {
+            match cluster.seal_table(table.id, version, meta_deadline()).await {
+                Ok(Sealed::Empty(sealed)) => {
+                    all.extend_from_slice(&sealed);
+                    *seals = sealed;
+                }
+                other => {
+                    cluster.reopen(all);
+                    // The table was empty when the statement checked it.
+                    let filled = Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
+                    return Err(other.err().unwrap_or(filled));
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The table whose chunks a command drops, and the command's list of their seals.
+pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> Option<(&'a Arc<Table>, &'a mut Seals)> {
+    let (namespace, name, seals, is_new) = match command {
+        Command::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
+        Command::ChangeDimensions(change) if matches!(change.change, DimensionChange::Space(_)) => {
+            (&change.namespace, &change.table, &mut change.sealed, false)
+        }
+        _ => return None,
+    };
+    Some((view.table_by_name(namespace, name).filter(|table| table.hypertable().is_none() == is_new)?, seals))
+}
+
+/// The table with these dimensions, if it can have them. The catalog repeats the checks at the commit.
+fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCatalog) -> Result<Table, SqlError> {
+    if workspace_of(&table.namespace).is_some() {
+        return Err(SqlError::unsupported(format!("table \"{}\" has to be logged", table.name))
+            .with_detail("A temporary table cannot be a hypertable."));
+    }
+    let names: Vec<String> =
+        std::iter::once(&command.time_column).chain(command.space.iter().map(|(name, _)| name)).cloned().collect();
+    let columns = ids(table, &names)?;
+    let space = columns[1..]
+        .iter()
+        .zip(&command.space)
+        .map(|(column, (_, cells))| SpaceDimension { column: *column, cells: cells.unwrap_or(1) })
+        .collect();
+    let hypertable = Hypertable {
+        id: 0,
+        time_column: columns[0],
+        chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
+        past_intervals: vec![],
+        integer_now: None,
+        space,
+        declared: vec![],
+        compression: None,
+    };
+    let partitioned = Table { kind: TableKind::Hypertable(hypertable), ..table.clone() };
+    partitioned.check_keys()?;
+    if referring(catalog, table.id).is_empty() { Ok(partitioned) } else { Err(foreign_to_hypertable(table)) }
+}
+
+fn not_empty(table: &str) -> SqlError {
+    SqlError::unsupported(format!("table \"{table}\" is not empty"))
+        .with_hint("Add migrate_data => true to keep its rows.")
+}
+
+fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>) -> Result<CreateHypertable, SqlError> {
+    let missing = |name: &str| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
+    let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
+    let time = time.ok_or_else(|| missing(&call.time_column))?;
+    check_range_type(time)?;
+    for (name, _) in &call.space {
+        table.schema.position(name).ok_or_else(|| missing(name))?;
+    }
+    let replication_factor = match call.replication_factor.or(default_factor) {
+        None => None,
+        Some(factor) => Some(u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
+            SqlError::new(INVALID_PARAMETER_VALUE, "invalid replication factor")
+                .with_hint("A hypertable's replication factor must be at least 1.")
+        })?),
+    };
+    Ok(CreateHypertable {
+        namespace: table.namespace.clone(),
+        table: table.name.clone(),
+        time_column: call.time_column.clone(),
+        space: call.space.clone(),
+        chunk_interval_us: call.interval.map(|interval| interval_of(interval, &time.sql_type)).transpose()?,
+        replication_factor,
+        data_nodes: call.data_nodes.clone(),
+        if_not_exists: call.if_not_exists,
+        sealed: Vec::new(),
+        indexes: Vec::new(),
+    })
+}
+
+pub(crate) fn check_range_type(column: &Column) -> Result<(), SqlError> {
+    if column.sql_type.is_time() {
+        return Ok(());
+    }
+    let message = format!("invalid type for dimension \"{}\"", column.name);
+    Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint("Use an integer, timestamp, or date type."))
+}
+
+/// The chunk interval in units of the time column.
+pub(crate) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64, SqlError> {
+    let is_integer = matches!(time, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
+    let width = match interval {
+        ChunkInterval::Us(_) if is_integer => {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval type for {time} dimension"))
+                .with_hint("Use an interval of type integer."));
+        }
+        ChunkInterval::Us(us) | ChunkInterval::Integer(us) => us,
+    };
+    let limit = match time {
+        SqlType::Int2 => i64::from(i16::MAX),
+        SqlType::Int4 => i64::from(i32::MAX),
+        _ => i64::MAX,
+    };
+    if width < 1 || width > limit {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval: must be between 1 and {limit}")));
+    }
+    if *time == SqlType::Date && width % US_PER_DAY != 0 {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid interval: must be a multiple of one day"));
+    }
+    Ok(width)
+}
+
+/// The row that TimescaleDB's function returns.
+fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<Outcome, SqlError> {
+    let columns = call_columns(call.function, call.as_table, call.generalized);
+    let schema = Arc::new(schema_of(&columns));
+    let id_value = i32::try_from(id).unwrap_or(i32::MAX);
+    let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
+    let arrays: Vec<ArrayRef> = if call.as_table {
+        let id: ArrayRef = Arc::new(Int32Array::from(vec![id_value]));
+        let created: ArrayRef = Arc::new(BooleanArray::from(vec![created]));
+        if call.generalized { vec![id, created] } else { vec![id, text(&table.namespace), text(&table.name), created] }
+    } else {
+        let flag = if created { "t" } else { "f" };
+        let record = if call.generalized {
+            format!("({id},{flag})")
+        } else {
+            format!("({id},{},{},{flag})", record_field(&table.namespace), record_field(&table.name))
+        };
+        vec![text(&record)]
+    };
+    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
+    Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunk_intervals_are_in_the_units_of_the_time_column() {
+        let of = |interval, time: &SqlType| interval_of(interval, time).map_err(|error| error.sqlstate);
+        assert_eq!(of(ChunkInterval::Us(US_PER_DAY), &SqlType::Timestamptz), Ok(US_PER_DAY));
+        assert_eq!(of(ChunkInterval::Integer(5), &SqlType::Int8), Ok(5));
+        assert_eq!(of(ChunkInterval::Us(5), &SqlType::Int8), Err("22023".to_owned()));
+        assert_eq!(of(ChunkInterval::Integer(100_000), &SqlType::Int2), Err("22023".to_owned()));
+        assert_eq!(of(ChunkInterval::Integer(0), &SqlType::Timestamp), Err("22023".to_owned()));
+        assert_eq!(of(ChunkInterval::Us(1), &SqlType::Date), Err("22023".to_owned()));
+    }
+}

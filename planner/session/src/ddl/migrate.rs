@@ -1,0 +1,102 @@
+//! `create_hypertable(..., migrate_data => true)`. The chunks of a table cannot change their dimensions. So the rows
+//! are copied into a new hypertable, which takes the table's place in the same commit.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::{CreateTable, HypertableCall, Insert, InsertSource};
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::continuous::INTERNAL;
+use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::role::{AccessChange, Grant, ObjectClass};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
+use tokio_util::sync::CancellationToken;
+
+use super::create_table::{defined, relation_name};
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    /// Returns the id of the hypertable.
+    pub(crate) async fn migrate(
+        &mut self,
+        call: &HypertableCall,
+        old: &Table,
+        cancel: &CancellationToken,
+    ) -> Result<u32, SqlError> {
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
+        // R17: the claim keeps out rows that the copy would miss.
+        self.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
+        self.lock_table(old.id, None, cancel).await?;
+        self.store_columns(old.id, cancel).await?;
+        let (mut old, catalog) = self.definition(old.id).await?;
+        let indexes = self.default_indexes(call, &old, &catalog).await?;
+        old.constraints.extend(indexes);
+        let table = Name { schema: Some(INTERNAL.to_owned()), name: old.name.clone() };
+        let create =
+            CreateTable { table: table.clone(), columns: old.schema.columns.clone(), ..CreateTable::default() };
+        let id = self.create_private(defined(&create, INTERNAL.to_owned(), &catalog)?.0, &catalog).await?;
+        self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
+            .await?;
+        let source = InsertSource::Query(parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
+        let copy = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
+        Box::pin(self.insert(&Arc::new(copy), &[], cancel)).await?;
+        let (new, _) = self.definition(id).await?;
+        let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
+        self.replace_table(&old, new, &catalog).map(|()| number)
+    }
+
+    /// Gives a table the name of another one, and everything that belongs to that one.
+    fn replace_table(&mut self, old: &Table, new: Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        // Dropped columns have left gaps in the old ids.
+        let renumbered = |id: ColumnId| old.schema.position_of(id).map_or(id, |at| new.schema.columns[at].id);
+        for object in catalog.objects() {
+            let mut object = Object::clone(&object);
+            match &mut object.kind {
+                ObjectKind::Sequence(Sequence { owner: Some(owner), .. }) if owner.0 == old.id => {
+                    *owner = (new.id, renumbered(owner.1));
+                }
+                ObjectKind::Trigger(trigger) if trigger.table == old.id => {
+                    trigger.table = new.id;
+                    object.name = trigger.object_name();
+                }
+                _ => continue,
+            }
+            self.keep_altered(object)?;
+        }
+        for column in old.schema.columns.iter().map(|Column { id, .. }| *id).chain([ColumnId(0)]) {
+            self.copy_comment((old.id.0, column), (new.id.0, renumbered(column)), catalog)?;
+        }
+        let Table { namespace, name, mut constraints, mut generated, .. } = old.clone();
+        constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
+        generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
+        self.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
+        self.keep_table(Table { namespace, name, constraints, generated, ..new })?;
+        self.copy_access(old, catalog)
+    }
+
+    /// Takes back the default privileges of a new table, and repeats the old table's, with the transaction's changes.
+    fn copy_access(&mut self, old: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let (object, access) = (relation_name(&old.namespace, &old.name), catalog.view.access(old.id.0));
+        let change_of = |command: &Command| match command {
+            Command::ChangeAccess { object: named, change } if *named == object => Some(*change),
+            _ => None,
+        };
+        let revoke = |grant: Grant| AccessChange::Revoke { grant, options_only: false };
+        let defaults = Self::ownership(catalog, &object, ObjectClass::Relation);
+        let mut changes = Vec::new();
+        for default in defaults.iter().filter_map(change_of) {
+            changes.extend(if let AccessChange::Grant(grant) = default { Some(revoke(grant)) } else { None });
+        }
+        changes.push(AccessChange::Own(access.owner));
+        changes.extend(access.grants.iter().copied().map(AccessChange::Grant));
+        changes.extend(self.open_mut()?.ddl().iter().filter_map(change_of));
+        changes.into_iter().try_for_each(|change| self.keep(Command::ChangeAccess { object: object.clone(), change }))
+    }
+}

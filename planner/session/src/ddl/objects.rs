@@ -1,0 +1,298 @@
+//! CREATE of views, sequences, types and schemas, and DROP of all objects.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::relation::Relation;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::Constraint;
+use meridian_proto::object::{Object, ObjectKind, Sequence, View};
+use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::sqlstate::{
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
+    INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
+    UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+};
+use meridian_proto::table_lock::LockMode;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ColumnId, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::find_index;
+use super::create_table::relation_name;
+use super::dependents::check_no_cycle;
+use super::{done, named_column};
+use crate::routines::qualify_calls;
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn create_object(
+        &mut self,
+        create: &CreateObject,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = match &create.kind {
+            NewObject::View { .. } => "CREATE VIEW",
+            NewObject::Sequence { .. } => "CREATE SEQUENCE",
+            NewObject::Schema { .. } => "CREATE SCHEMA",
+            NewObject::Enum(_) => "CREATE TYPE",
+        };
+        self.check_may_write(tag)?;
+        let catalog = self.catalog_for_new(&create.name, cancel).await?;
+        let object = self.new_object(create, &catalog).await?;
+        let holder = catalog.object(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() });
+        if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
+            catalog.check_owner(replaced.oid, "view", &replaced.name)?;
+            check_plain_view(&replaced)?;
+            check_no_cycle(&object, &catalog)?;
+            check_replaceable(&replaced, &object)?;
+            self.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
+        } else if let Err(taken) = check_name(&object, &catalog) {
+            self.skip_if(create.if_not_exists, taken)?;
+        } else {
+            self.keep_new_object(object, &catalog).await?;
+            if let NewObject::Schema { owner: Some(owner) } = &create.kind {
+                self.give_to(owner, ObjectName::Schema(create.name.name.clone()), &catalog)?;
+            }
+        }
+        Ok(done(tag))
+    }
+
+    async fn new_object(&mut self, create: &CreateObject, catalog: &StatementCatalog) -> Result<Object, SqlError> {
+        let mut name = create.name.clone();
+        let kind = match &create.kind {
+            NewObject::Schema { .. } if name.name.starts_with("pg_") => {
+                return Err(SqlError::new(RESERVED_NAME, format!("unacceptable schema name \"{}\"", name.name))
+                    .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+            }
+            NewObject::Schema { .. } => {
+                catalog.check_database(Privileges::CREATE)?;
+                return Ok(Object { oid: 0, namespace: name.name.clone(), name: name.name, kind: ObjectKind::Schema });
+            }
+            NewObject::View { query, columns } => {
+                let mut query = map_relations(query, &mut |read| {
+                    let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
+                    // A view of a temporary table ends with it.
+                    if workspace_of(namespace).is_some() {
+                        name.schema = Some(TEMPORARY.to_owned());
+                    }
+                    (read.schema.as_deref() != Some(namespace))
+                        .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
+                })?;
+                qualify_calls(catalog, &mut query, &self.planning(catalog));
+                ObjectKind::View(self.view(&query, columns).await?)
+            }
+            NewObject::Sequence { sequence, owner } => {
+                ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
+            }
+            NewObject::Enum(labels) => ObjectKind::Enum(labels.clone()),
+        };
+        Ok(Object { oid: 0, namespace: catalog.namespace_for_new(&name)?, name: name.name, kind })
+    }
+
+    /// Adds an object of the statement's role to the transaction. Returns its OID.
+    pub(crate) async fn keep_new_object(
+        &mut self,
+        mut object: Object,
+        catalog: &StatementCatalog,
+    ) -> Result<u32, SqlError> {
+        let oid = self.allocate_oids(1).await?;
+        object.oid = oid;
+        let relation = relation_name(&object.namespace, &object.name);
+        let access = match &object.kind {
+            ObjectKind::Schema => {
+                Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
+            }
+            ObjectKind::View(_) | ObjectKind::Enum(_) => Self::ownership(catalog, &relation, ObjectClass::Relation),
+            ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
+            ObjectKind::Trigger(_) => Vec::new(),
+            ObjectKind::Sequence(sequence) => {
+                self.gateway.sequences.begin_pending(oid, sequence.clone());
+                Self::ownership(catalog, &relation, ObjectClass::Sequence)
+            }
+        };
+        self.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
+        access.into_iter().try_for_each(|command| self.keep(command))?;
+        Ok(oid)
+    }
+
+    /// The definition of a view. Its query is planned once to find errors, and again whenever the view is read.
+    async fn view(&mut self, query: &str, names: &[String]) -> Result<View, SqlError> {
+        let tree = parse_query_text(query)?;
+        let (parameters, found) = self.describe_query(&tree, &[]).await?;
+        if !parameters.is_empty() {
+            return Err(SqlError::new(UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
+        if names.len() > found.len() {
+            return Err(SqlError::new(SYNTAX_ERROR, "CREATE VIEW specifies more column names than columns"));
+        }
+        let rest = found.iter().skip(names.len()).map(|column| column.name.clone());
+        let columns: Vec<String> = names.iter().cloned().chain(rest).collect();
+        for (index, name) in columns.iter().enumerate() {
+            if columns[..index].contains(name) {
+                return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            }
+        }
+        let types = found.into_iter().map(|column| column.sql_type).collect();
+        Ok(View { query: query.to_owned(), columns, types, continuous: None })
+    }
+
+    pub(crate) async fn drop_tables(
+        &mut self,
+        names: &[Name],
+        if_exists: bool,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("DROP TABLE")?;
+        let catalog = self.catalog_now(cancel).await?;
+        let (mut tables, mut chunks) = (Vec::new(), Vec::new());
+        for name in names {
+            if let Some(Relation::Chunk(table, chunk)) = catalog.named_chunk(name) {
+                catalog.check_table_owner(&table)?;
+                chunks.push((table, chunk));
+                continue;
+            }
+            match catalog.target(name) {
+                Err(error) if error.sqlstate == UNDEFINED_TABLE => self.skip_if(
+                    if_exists,
+                    SqlError::new(UNDEFINED_TABLE, format!("table \"{}\" does not exist", name.name)),
+                )?,
+                table => tables.push(table?),
+            }
+        }
+        tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
+        self.remove_tables(&tables, cascade, cancel).await?;
+        for (table, chunk) in chunks {
+            catalog.drop_chunks(&table, &[chunk]).await?;
+        }
+        Ok(done("DROP TABLE"))
+    }
+
+    pub(crate) async fn drop_objects(
+        &mut self,
+        drop: &DropObjects,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = format!("DROP {}", drop.kind.word().to_uppercase());
+        self.check_may_write(&tag)?;
+        let mut objects = Vec::new();
+        for name in &drop.names {
+            let catalog = self.catalog_now(cancel).await?;
+            if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == Dropped::Index) {
+                catalog.check_table_owner(&table)?;
+                check_plain_index(&table, &table.constraints[place])?;
+                self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                self.lock_table(table.id, None, cancel).await?;
+                self.remove_constraint(table.id, &name.name, drop.cascade).await?;
+            } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
+                check_plain_view(&object)?;
+                objects.push(object);
+            } else {
+                self.skip_if(drop.if_exists, no_object(drop.kind, name))?;
+            }
+        }
+        self.remove_objects(&objects, drop.cascade, cancel).await?;
+        Ok(done(&tag))
+    }
+}
+
+/// Finds an object that the statement's role must own.
+pub(crate) fn owned_object(
+    catalog: &StatementCatalog,
+    kind: Dropped,
+    name: &Name,
+) -> Result<Option<Arc<Object>>, SqlError> {
+    let found = if kind == Dropped::Schema { catalog.schema(&name.name) } else { catalog.object(name) };
+    match found {
+        Some(object) if kind_of(&object) == kind => {
+            catalog.check_owner(object.oid, kind.word(), &object.name).map(|()| Some(object))
+        }
+        None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
+        _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a {}", name.name, kind.word()))),
+    }
+}
+
+pub(crate) fn kind_of(object: &Object) -> Dropped {
+    match object.kind {
+        ObjectKind::View(_) => Dropped::View,
+        ObjectKind::Sequence(_) => Dropped::Sequence,
+        ObjectKind::Schema => Dropped::Schema,
+        ObjectKind::Enum(_) => Dropped::Type,
+        ObjectKind::Routine(_) => Dropped::Function,
+        ObjectKind::Trigger(_) => Dropped::Trigger,
+    }
+}
+
+pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
+    let sqlstate = match kind {
+        Dropped::Schema => INVALID_SCHEMA_NAME,
+        Dropped::Index | Dropped::Type | Dropped::Trigger => UNDEFINED_OBJECT,
+        Dropped::Function => UNDEFINED_FUNCTION,
+        Dropped::View | Dropped::Sequence => UNDEFINED_TABLE,
+    };
+    SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
+}
+
+/// Resolves OWNED BY of a sequence.
+pub(crate) fn owning_column(
+    owner: Option<&(Name, String)>,
+    catalog: &StatementCatalog,
+) -> Result<Option<(TableId, ColumnId)>, SqlError> {
+    let Some((table, column)) = owner else { return Ok(None) };
+    let table = catalog.target(table)?;
+    Ok(Some((table.id, named_column(&table, column)?.id)))
+}
+
+fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let Object { namespace, name, kind, .. } = object;
+    match kind {
+        ObjectKind::Schema if name == PUBLIC || catalog.schema(name).is_some() => {
+            Err(SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")))
+        }
+        ObjectKind::Schema => Ok(()),
+        ObjectKind::Enum(_) => catalog
+            .check_free(namespace, name)
+            .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
+        _ => catalog.check_free(namespace, name),
+    }
+}
+
+/// A view may only gain columns at its end, because other views read the existing ones.
+fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
+    let (ObjectKind::View(old), ObjectKind::View(new)) = (&old.kind, &new.kind) else { return Ok(()) };
+    let message = match old.columns.iter().zip(&new.columns).find(|(from, to)| from != to) {
+        _ if new.columns.len() < old.columns.len() => "cannot drop columns from view".to_owned(),
+        Some((from, to)) => format!("cannot change name of view column \"{from}\" to \"{to}\""),
+        None => return Ok(()),
+    };
+    Err(SqlError::new(INVALID_TABLE_DEFINITION, message))
+}
+
+fn check_plain_view(object: &Object) -> Result<(), SqlError> {
+    if object.continuous().is_none() {
+        return Ok(());
+    }
+    Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is a continuous aggregate", object.name))
+        .with_hint("Use DROP MATERIALIZED VIEW."))
+}
+
+fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> {
+    if index.key().is_none_or(|key| key.is_index) {
+        return Ok(());
+    }
+    let (name, table) = (&index.name, &table.name);
+    Err(SqlError::new(
+        DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("cannot drop index {name} because constraint {name} on table {table} requires it"),
+    )
+    .with_hint(format!("You can drop constraint {name} on table {table} instead.")))
+}

@@ -1,0 +1,798 @@
+//! Roles, owners and privileges. Roles change at once, also in a transaction block. Grants on objects are part of the
+//! transaction, like the objects themselves.
+
+use std::sync::{Arc, PoisonError};
+
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::password::verifier_of;
+use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
+use meridian_planner_catalog::actor::{Actor, role_id};
+use meridian_planner_catalog::routines::lookup::definition_of;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::SetValue;
+use meridian_planner_syntax::statements::roles::{
+    MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets,
+};
+use meridian_proto::command::Command;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::role::{
+    AccessChange, BOOTSTRAP, DATABASE_OID, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
+    PUBLIC_SCHEMA_OID, Privileges, Role,
+};
+use meridian_proto::sqlstate::{
+    INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
+    PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
+use meridian_proto::{RoleId, SqlType, TimeUs};
+use tokio_util::sync::CancellationToken;
+
+use super::done;
+use crate::dml::rows::constant_of;
+use crate::session::Session;
+
+/// Attempts to change a role that others change at the same time.
+const TRIES_MAX: u32 = 5;
+
+/// An object whose access can change.
+struct Object {
+    name: ObjectName,
+    class: ObjectClass,
+    /// 0 for one that the transaction created.
+    oid: u32,
+    shown: String,
+}
+
+fn refused(what: &str) -> SqlError {
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}"))
+}
+
+impl Session {
+    /// Name of the role that statements run as.
+    pub(crate) fn role_name(&self) -> String {
+        let settings = self.settings();
+        let role = settings.text("role");
+        if role == "none" { settings.text("session_authorization") } else { role }.to_owned()
+    }
+
+    /// The role that statements run as, with its privileges in this view.
+    pub(crate) fn actor(&self, view: &CatalogView) -> Arc<Actor> {
+        let name = self.role_name();
+        let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((version, actor)) = &*known
+            && *version == view.version()
+            && actor.name == name
+        {
+            return Arc::clone(actor);
+        }
+        let actor = Arc::new(Actor::find(view, &name).unwrap_or_else(|| Actor::nobody(&name)));
+        *known = Some((view.version(), Arc::clone(&actor)));
+        actor
+    }
+
+    /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
+    pub fn switch_role(&mut self, role: String) -> String {
+        let mut settings = self.settings();
+        let before = settings.text("role").to_owned();
+        settings.assign("role", Some(role), true);
+        before
+    }
+
+    /// SET ROLE and SET SESSION AUTHORIZATION.
+    pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+        self.code.check_may_set_role(name)?;
+        let view = self.gateway.cluster.catalog.current();
+        let value = match value {
+            SetValue::Default => None,
+            SetValue::Value(value) if value == "none" && name == "role" => None,
+            SetValue::Value(value) => Some(value.trim_matches('"').replace("\"\"", "\"")),
+        };
+        if let Some(wanted) = &value {
+            let role = role_id(&view, wanted)?;
+            let by = if name == "role" {
+                self.settings().text("session_authorization").to_owned()
+            } else {
+                self.user.clone()
+            };
+            let actor = Actor::find(&view, &by).unwrap_or_else(|| Actor::nobody(&by));
+            let may = if name == "role" { actor.is_member(role) } else { actor.is_superuser || actor.role == role };
+            if !may {
+                let what = if name == "role" {
+                    format!("set role \"{wanted}\"")
+                } else {
+                    "set session authorization".to_owned()
+                };
+                return Err(refused(&what));
+            }
+        }
+        let mut settings = self.settings();
+        if name != "role" {
+            settings.assign("role", None, local);
+        }
+        settings.assign(name, value, local);
+        drop(settings);
+        let is_superuser = self.actor(&view).is_superuser;
+        self.settings().assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+        Ok(Outcome::Done { tag: "SET".to_owned() })
+    }
+
+    /// Commands that give a new object its owner, and the default privileges of that owner.
+    pub(crate) fn ownership(catalog: &StatementCatalog, name: &ObjectName, class: ObjectClass) -> Vec<Command> {
+        let actor = &catalog.actor;
+        let change = |change| Command::ChangeAccess { object: name.clone(), change };
+        let mut commands = Vec::new();
+        if actor.role != BOOTSTRAP {
+            commands.push(change(AccessChange::Own(actor.role)));
+        }
+        let namespace = match name {
+            ObjectName::Relation { namespace, .. } => Some(namespace),
+            _ => None,
+        };
+        let role = catalog.view.roles().find(|role| role.id == actor.role);
+        let fits = |default: &&DefaultGrant| {
+            default.class == class && default.namespace.as_ref().is_none_or(|schema| Some(schema) == namespace)
+        };
+        let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
+        if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
+            commands.push(change(AccessChange::Grant(Grant {
+                grantee: EVERYBODY,
+                privileges: Privileges::EXECUTE,
+                grantable: Privileges::NONE,
+            })));
+        }
+        commands.extend(
+            defaults.filter(|default| !is_closing(default)).map(|default| change(AccessChange::Grant(default.grant))),
+        );
+        commands
+    }
+
+    pub(crate) async fn change_roles(
+        &mut self,
+        statement: &RoleStatement,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(statement.tag())?;
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        match statement {
+            RoleStatement::Create { name, options } => self.create_role(name, options, &catalog, cancel).await?,
+            RoleStatement::Alter { role, options } => {
+                let id = self.role_of(role, &catalog)?;
+                let is_own_password =
+                    *options == RoleOptions { password: options.password.clone(), ..RoleOptions::default() };
+                if !(is_own_password && id == catalog.actor.role) {
+                    check_manages(&catalog, id, options)?;
+                }
+                let options = self.read_options(options, &catalog)?;
+                self.alter_role(id, cancel, |role| options.apply(role)).await?;
+            }
+            RoleStatement::Rename { from, to } => {
+                let id = role_id(&catalog.view, from)?;
+                check_manages(&catalog, id, &RoleOptions::default())?;
+                if self.user == *from {
+                    return Err(SqlError::unsupported("session user cannot be renamed"));
+                }
+                self.alter_role(id, cancel, |role| role.name.clone_from(to)).await?;
+            }
+            RoleStatement::Configure { role, parameter, value } => {
+                let id = self.role_of(role, &catalog)?;
+                if id != catalog.actor.role {
+                    check_manages(&catalog, id, &RoleOptions::default())?;
+                }
+                self.configure_role(id, parameter.as_deref(), value, catalog.actor.is_superuser, cancel).await?;
+            }
+            RoleStatement::Drop { roles, if_exists } => self.drop_roles(roles, *if_exists, &catalog, cancel).await?,
+            RoleStatement::Members(change) => self.change_members(change, &catalog, cancel).await?,
+            RoleStatement::Privileges(change) => {
+                let commands = self.privilege_commands(change, &catalog)?;
+                self.propose_or_keep(commands, &catalog, cancel).await?;
+            }
+            RoleStatement::Defaults { creators, schemas, change } => {
+                self.change_defaults(creators, schemas, change, &catalog, cancel).await?;
+            }
+            RoleStatement::Own { object, owner } => {
+                let owner = self.role_of(owner, &catalog)?;
+                let object = find_object(object, &catalog)?;
+                let commands = vec![own(&object, owner, &catalog)?];
+                self.propose_or_keep(commands, &catalog, cancel).await?;
+            }
+            RoleStatement::ReassignOwned { from, to } => {
+                let to = self.role_of(to, &catalog)?;
+                let from = self.roles_of(from, &catalog)?;
+                let mut commands = Vec::new();
+                for object in all_objects(&catalog) {
+                    if from.contains(&catalog.view.access(object.oid).owner) {
+                        commands.push(own(&object, to, &catalog)?);
+                    }
+                }
+                commands.extend(catalog.reassign_jobs(&from, to)?);
+                self.propose_or_keep(commands, &catalog, cancel).await?;
+            }
+            RoleStatement::DropOwned { roles } => {
+                let roles = self.roles_of(roles, &catalog)?;
+                let commands = drop_owned(&roles, &catalog)?;
+                let mut tables = catalog.tables();
+                tables.retain(|table| roles.contains(&catalog.view.access(table.id.0).owner));
+                self.lock_for_drop(&tables, cancel).await?;
+                self.propose_or_keep(commands, &catalog, cancel).await?;
+            }
+        }
+        Ok(done(statement.tag()))
+    }
+
+    pub(crate) fn role_of(&self, spec: &RoleSpec, catalog: &StatementCatalog) -> Result<RoleId, SqlError> {
+        match spec {
+            RoleSpec::Name(name) => role_id(&catalog.view, name),
+            RoleSpec::Current => Ok(catalog.actor.role),
+            RoleSpec::Session => role_id(&catalog.view, self.settings().text("session_authorization")),
+            RoleSpec::Everybody => Err(SqlError::new(UNDEFINED_OBJECT, "role \"public\" does not exist")),
+        }
+    }
+
+    fn roles_of(&self, specs: &[RoleSpec], catalog: &StatementCatalog) -> Result<Vec<RoleId>, SqlError> {
+        specs.iter().map(|spec| self.role_of(spec, catalog)).collect()
+    }
+
+    /// Proposes the commands, or keeps them for the commit of the open transaction.
+    async fn propose_or_keep(
+        &mut self,
+        commands: Vec<Command>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        if commands.is_empty() {
+            return Ok(());
+        }
+        match &mut self.transaction {
+            Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
+            None => {
+                self.propose(Command::Batch(commands), cancel).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create_role(
+        &mut self,
+        name: &str,
+        options: &RoleOptions,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        if !catalog.actor.creates_roles && !catalog.actor.is_superuser {
+            return Err(refused("create role"));
+        }
+        if options.is_superuser == Some(true) && !catalog.actor.is_superuser {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be superuser to create superusers"));
+        }
+        let groups = self.roles_of(&options.groups, catalog)?;
+        check_gives(catalog, &groups)?;
+        let members: Vec<(RoleId, bool)> = options
+            .members
+            .iter()
+            .map(|(member, is_admin)| Ok((self.role_of(member, catalog)?, *is_admin)))
+            .collect::<Result<_, SqlError>>()?;
+        let read = self.read_options(options, catalog)?;
+        let member_of = groups.into_iter().map(|role| Membership { role, is_admin: false }).collect();
+        let mut role = Role { name: name.to_owned(), inherits: true, member_of, ..Role::default() };
+        read.apply(&mut role);
+        self.propose(Command::CreateRole(Box::new(role)), cancel).await?;
+        if members.is_empty() {
+            return Ok(());
+        }
+        let view = self.describing_catalog(true).await?.view;
+        let group = role_id(&view, name)?;
+        for (member, is_admin) in members {
+            self.alter_role(member, cancel, |role| join(role, group, is_admin)).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes a role as it is now, again if somebody else has changed it meanwhile.
+    async fn alter_role(
+        &mut self,
+        id: RoleId,
+        cancel: &CancellationToken,
+        change: impl Fn(&mut Role),
+    ) -> Result<(), SqlError> {
+        let mut tries = 0;
+        loop {
+            let view = self.describing_catalog(true).await?.view;
+            let role = view.roles().find(|role| role.id == id);
+            let role = role.ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?;
+            let mut role = Role::clone(&role);
+            change(&mut role);
+            match self.propose(Command::AlterRole(Box::new(role)), cancel).await {
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
+                result => return result.map(|_| ()),
+            }
+        }
+    }
+
+    async fn configure_role(
+        &mut self,
+        id: RoleId,
+        parameter: Option<&str>,
+        value: &SetValue,
+        is_superuser: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let is_protected = |name: &str| !is_superuser && name.trim().eq_ignore_ascii_case(ROLE_MEMORY);
+        let value = match (parameter, value) {
+            (Some(name), _) if is_protected(name) => return Err(refused(&format!("set parameter \"{name}\""))),
+            (Some(ROLE_MEMORY), SetValue::Value(value)) => {
+                Some(Settings::new("", &[(ROLE_MEMORY.to_owned(), value.clone())])?.get(ROLE_MEMORY)?)
+            }
+            // A wrong name or value is told now, not at the next login.
+            (Some(name), SetValue::Value(value)) => Some(self.settings().clone().set(name, value, false)?),
+            _ => None,
+        };
+        self.alter_role(id, cancel, |role| {
+            role.settings.retain(|(known, _)| {
+                is_protected(known) || parameter.is_some_and(|name| !known.eq_ignore_ascii_case(name))
+            });
+            if let (Some(name), Some(value)) = (parameter, &value) {
+                role.settings.push((name.to_owned(), value.clone()));
+            }
+        })
+        .await
+    }
+
+    async fn drop_roles(
+        &mut self,
+        roles: &[RoleSpec],
+        if_exists: bool,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mut commands = Vec::new();
+        for spec in roles {
+            match self.role_of(spec, catalog) {
+                Ok(id) if id == catalog.actor.role => {
+                    return Err(SqlError::new(OBJECT_IN_USE, "current user cannot be dropped"));
+                }
+                Ok(id) => {
+                    check_manages(catalog, id, &RoleOptions::default())?;
+                    commands.push(Command::DropRole { role: id });
+                }
+                Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
+                    self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if !commands.is_empty() {
+            self.propose(Command::Batch(commands), cancel).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_members(
+        &mut self,
+        change: &MemberChange,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let groups = self.roles_of(&change.groups, catalog)?;
+        let members = self.roles_of(&change.members, catalog)?;
+        check_gives(catalog, &groups)?;
+        for member in members {
+            self.alter_role(member, cancel, |role| {
+                for group in &groups {
+                    match (change.is_grant, change.admin) {
+                        (true, is_admin) => join(role, *group, is_admin),
+                        (false, true) => {
+                            role.member_of.iter_mut().filter(|of| of.role == *group).for_each(|of| of.is_admin = false);
+                        }
+                        (false, false) => role.member_of.retain(|of| of.role != *group),
+                    }
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    fn privilege_commands(
+        &mut self,
+        change: &PrivilegeChange,
+        catalog: &StatementCatalog,
+    ) -> Result<Vec<Command>, SqlError> {
+        let grantees = self.grantees(&change.roles, catalog)?;
+        let objects = match &change.targets {
+            Targets::Open => return Ok(Vec::new()),
+            Targets::RoutinesIn(is_procedure, schemas) => {
+                let mut all = catalog.objects();
+                all.retain(|of| {
+                    schemas.contains(&of.namespace)
+                        && definition_of(of).is_ok_and(|routine| routine.is_procedure == *is_procedure)
+                });
+                all.iter().map(|routine| routine_object(routine, catalog)).collect()
+            }
+            Targets::Objects(targets) => {
+                // Everybody may call the built-in functions.
+                let is_built_in = |target: &Target| matches!(target, Target::Routine(of) if catalog.routines(&of.name).is_empty() && self.planning(catalog).is_built_in(&of.name.name));
+                targets
+                    .iter()
+                    .filter(|target| !is_built_in(target))
+                    .map(|target| find_object(target, catalog))
+                    .collect::<Result<Vec<_>, _>>()?
+            }
+            Targets::AllIn(class, schemas) => {
+                for schema in schemas {
+                    catalog.namespace_for_new(&Name { schema: Some(schema.clone()), name: String::new() })?;
+                }
+                let is_in = |object: &Object| {
+                    object.class == *class
+                        && matches!(&object.name, ObjectName::Relation { namespace, .. } if schemas.contains(namespace))
+                };
+                all_objects(catalog).into_iter().filter(is_in).collect()
+            }
+        };
+        let mut commands = Vec::new();
+        for object in objects {
+            let asked = change.privileges.unwrap_or(object.class.all());
+            let wanted = self.grantable(&object, asked, change.is_grant, catalog)?;
+            if wanted.is_empty() {
+                continue;
+            }
+            for grantee in &grantees {
+                let grantable = if change.option { wanted } else { Privileges::NONE };
+                let grant = Grant { grantee: *grantee, privileges: wanted, grantable };
+                let change = if change.is_grant {
+                    AccessChange::Grant(grant)
+                } else {
+                    AccessChange::Revoke { grant, options_only: change.option }
+                };
+                commands.push(Command::ChangeAccess { object: object.name.clone(), change });
+            }
+        }
+        Ok(commands)
+    }
+
+    /// Reduces the asked privileges to those that the current role may grant. As in PostgreSQL, a role that has some
+    /// privilege on the object gets a warning instead of an error.
+    fn grantable(
+        &mut self,
+        object: &Object,
+        asked: Privileges,
+        is_grant: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<Privileges, SqlError> {
+        if object.oid == 0 {
+            return Ok(asked);
+        }
+        let (held, grantable) = catalog.actor.privileges(&catalog.view.access(object.oid), object.class);
+        let granted = Privileges(asked.0 & grantable.0);
+        if granted == asked {
+            return Ok(asked);
+        }
+        if held.is_empty() {
+            return Err(refused_object(object));
+        }
+        let (sqlstate, what) = if is_grant {
+            (PRIVILEGE_NOT_GRANTED, "were granted")
+        } else {
+            (PRIVILEGE_NOT_REVOKED, "could be revoked")
+        };
+        let amount = if granted.is_empty() { "no" } else { "not all" };
+        self.notice("WARNING", sqlstate, format!("{amount} privileges {what} for \"{}\"", object.shown));
+        Ok(granted)
+    }
+
+    fn grantees(&self, roles: &[RoleSpec], catalog: &StatementCatalog) -> Result<Vec<RoleId>, SqlError> {
+        let of =
+            |role: &RoleSpec| if *role == RoleSpec::Everybody { Ok(EVERYBODY) } else { self.role_of(role, catalog) };
+        roles.iter().map(of).collect()
+    }
+
+    async fn change_defaults(
+        &mut self,
+        creators: &[RoleSpec],
+        schemas: &[String],
+        change: &PrivilegeChange,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let Targets::AllIn(class, _) = change.targets else { return Ok(()) };
+        let creators = if creators.is_empty() { vec![catalog.actor.role] } else { self.roles_of(creators, catalog)? };
+        if let Some(other) = creators.iter().find(|role| !catalog.actor.is_member(**role)) {
+            return Err(refused(&format!("change default privileges of role {other}")));
+        }
+        let grantees = self.grantees(&change.roles, catalog)?;
+        let namespaces: Vec<Option<String>> =
+            if schemas.is_empty() { vec![None] } else { schemas.iter().cloned().map(Some).collect() };
+        let privileges = change.privileges.unwrap_or(class.all());
+        for creator in creators {
+            self.alter_role(creator, cancel, |role| {
+                for (namespace, grantee) in namespaces.iter().flat_map(|of| grantees.iter().map(move |role| (of, role)))
+                {
+                    let grantable = if change.option { privileges } else { Privileges::NONE };
+                    let grant = Grant { grantee: *grantee, privileges, grantable };
+                    change_default(role, namespace.as_ref(), class, grant, change.is_grant);
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// The options as they are stored: no password, but its verifier.
+    fn read_options(&mut self, options: &RoleOptions, catalog: &StatementCatalog) -> Result<ReadOptions, SqlError> {
+        let verifier = match &options.password {
+            Some(Some(password)) if password.is_empty() => {
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, "empty string is not a valid password, clearing password");
+                Some(None)
+            }
+            Some(Some(password)) => {
+                let iterations = u32::try_from(self.number("scram_iterations")).unwrap_or(u32::MAX);
+                Some(Some(verifier_of(password, iterations)?.to_string()))
+            }
+            Some(None) => Some(None),
+            None => None,
+        };
+        let valid_until = match &options.valid_until {
+            None => None,
+            Some(text) if text == "infinity" => Some(None),
+            Some(text) => {
+                let planning = Planning::new(&self.gateway.base, self.environment(), catalog);
+                let literal = ast::Expr::Value(ast::Value::SingleQuotedString(text.clone()).into());
+                match constant_of(&planning, &literal, &SqlType::Timestamptz)? {
+                    ScalarValue::TimestampMicrosecond(us, _) => Some(us.map(TimeUs)),
+                    other => return Err(SqlError::new(INVALID_DATETIME_FORMAT, format!("invalid time {other}"))),
+                }
+            }
+        };
+        let connections_max = options.connections_max.map(|max| u32::try_from(max).ok());
+        Ok(ReadOptions { given: options.clone(), verifier, valid_until, connections_max })
+    }
+}
+
+struct ReadOptions {
+    given: RoleOptions,
+    verifier: Option<Option<String>>,
+    valid_until: Option<Option<TimeUs>>,
+    connections_max: Option<Option<u32>>,
+}
+
+impl ReadOptions {
+    fn apply(&self, role: &mut Role) {
+        let flags = [
+            (self.given.is_superuser, &mut role.is_superuser),
+            (self.given.inherits, &mut role.inherits),
+            (self.given.creates_roles, &mut role.creates_roles),
+            (self.given.creates_databases, &mut role.creates_databases),
+            (self.given.can_login, &mut role.can_login),
+        ];
+        for (given, flag) in flags {
+            *flag = given.unwrap_or(*flag);
+        }
+        if let Some(verifier) = &self.verifier {
+            role.verifier.clone_from(verifier);
+        }
+        role.valid_until = self.valid_until.unwrap_or(role.valid_until);
+        role.connections_max = self.connections_max.unwrap_or(role.connections_max);
+    }
+}
+
+fn join(role: &mut Role, group: RoleId, is_admin: bool) {
+    match role.member_of.iter_mut().find(|of| of.role == group) {
+        Some(of) => of.is_admin |= is_admin,
+        None => role.member_of.push(Membership { role: group, is_admin }),
+    }
+}
+
+fn change_default(role: &mut Role, namespace: Option<&String>, class: ObjectClass, grant: Grant, is_grant: bool) {
+    let is_it = |default: &&mut DefaultGrant| {
+        default.namespace.as_ref() == namespace && default.class == class && default.grant.grantee == grant.grantee
+    };
+    match role.defaults.iter_mut().find(is_it) {
+        Some(default) if is_grant => {
+            default.grant.privileges = default.grant.privileges.with(grant.privileges);
+            default.grant.grantable = default.grant.grantable.with(grant.grantable);
+        }
+        Some(default) => default.grant.privileges = default.grant.privileges.without(grant.privileges),
+        None if is_grant => role.defaults.push(DefaultGrant { namespace: namespace.cloned(), class, grant }),
+        None => role.defaults.push(DefaultGrant {
+            namespace: namespace.cloned(),
+            class,
+            grant: Grant { privileges: Privileges::NONE, ..grant },
+        }),
+    }
+    role.defaults.retain(|default| !default.grant.privileges.is_empty() || is_closing(default));
+}
+
+/// Whether a default takes away the EXECUTE that everybody has on new routines. It is stored as an empty grant.
+fn is_closing(default: &DefaultGrant) -> bool {
+    let DefaultGrant { namespace, class, grant } = default;
+    namespace.is_none() && *class == ObjectClass::Routine && grant.grantee == EVERYBODY && grant.privileges.is_empty()
+}
+
+/// Checks that the current role may change who the members of these groups are.
+fn check_gives(catalog: &StatementCatalog, groups: &[RoleId]) -> Result<(), SqlError> {
+    let role = |id: RoleId| catalog.view.roles().find(|role| role.id == id);
+    let own = role(catalog.actor.role);
+    let may = |group: &RoleId| {
+        let is_admin = own.iter().any(|own| own.member_of.iter().any(|of| of.role == *group && of.is_admin));
+        let is_above = role(*group).is_some_and(|group| group.is_superuser);
+        catalog.actor.is_superuser || is_admin || (catalog.actor.creates_roles && !is_above)
+    };
+    if groups.iter().all(may) {
+        Ok(())
+    } else {
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must have admin option on the role"))
+    }
+}
+
+/// CREATEROLE manages all roles but superusers.
+fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &RoleOptions) -> Result<(), SqlError> {
+    if catalog.actor.is_superuser {
+        return Ok(());
+    }
+    let is_above = catalog.view.roles().any(|other| other.id == role && other.is_superuser);
+    if !catalog.actor.creates_roles || is_above || options.is_superuser.is_some() {
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied"));
+    }
+    Ok(())
+}
+
+fn refused_object(object: &Object) -> SqlError {
+    let kind = match object.class {
+        ObjectClass::Relation => "table",
+        ObjectClass::Sequence => "sequence",
+        ObjectClass::Schema => "schema",
+        ObjectClass::Database => "database",
+        ObjectClass::Routine => "function",
+    };
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {kind} {}", object.shown))
+}
+
+/// The command that gives an object to another role. A role can only give away what it owns, to a role that it is a
+/// member of.
+fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Command, SqlError> {
+    if object.oid != 0 {
+        catalog.check_owner(object.oid, "relation", &object.shown)?;
+    }
+    if !catalog.actor.is_member(owner) {
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
+    }
+    Ok(Command::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
+}
+
+fn routine_object(routine: &meridian_proto::object::Object, catalog: &StatementCatalog) -> Object {
+    let name = ObjectName::Relation { namespace: routine.namespace.clone(), name: routine.name.clone() };
+    let oid = if catalog.is_new_object(routine.oid) { 0 } else { routine.oid };
+    Object { name, class: ObjectClass::Routine, oid, shown: routine.name.clone() }
+}
+
+fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, SqlError> {
+    match target {
+        Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?, catalog)),
+        Target::Database(name) if *name == catalog.database => Ok(Object {
+            name: ObjectName::Database,
+            class: ObjectClass::Database,
+            oid: DATABASE_OID,
+            shown: name.clone(),
+        }),
+        Target::Database(name) => {
+            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
+        }
+        Target::Schema(name) => {
+            let found = all_objects(catalog).into_iter().find(|object| object.name == ObjectName::Schema(name.clone()));
+            found.ok_or_else(|| SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
+        }
+        Target::Relation(_, name) => {
+            let relation = |namespace: &String, name: &String, class, oid| Object {
+                name: ObjectName::Relation { namespace: namespace.clone(), name: name.clone() },
+                class,
+                oid,
+                shown: name.clone(),
+            };
+            if let Some(table) = catalog.resolve(name) {
+                let is_new = catalog.overlay.created.contains(&table.id);
+                let oid = if is_new { 0 } else { table.id.0 };
+                return Ok(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
+            }
+            let object = catalog.object(name).ok_or_else(|| name.not_found())?;
+            let is_sequence = matches!(object.kind, ObjectKind::Sequence(_));
+            let class = if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
+            let is_new = catalog.is_new_object(object.oid);
+            Ok(relation(&object.namespace, &object.name, class, if is_new { 0 } else { object.oid }))
+        }
+    }
+}
+
+/// Everything that has an owner, but for the database.
+fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
+    let relation = |namespace: &str, name: &str, class, oid| Object {
+        name: ObjectName::Relation { namespace: namespace.to_owned(), name: name.to_owned() },
+        class,
+        oid,
+        shown: name.to_owned(),
+    };
+    let public = Object {
+        name: ObjectName::Schema(PUBLIC.to_owned()),
+        class: ObjectClass::Schema,
+        oid: PUBLIC_SCHEMA_OID,
+        shown: PUBLIC.to_owned(),
+    };
+    let mut all = vec![public];
+    for table in catalog.tables() {
+        let is_new = catalog.overlay.created.contains(&table.id);
+        let oid = if is_new { 0 } else { table.id.0 };
+        all.push(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
+    }
+    for object in catalog.objects() {
+        let is_new = catalog.is_new_object(object.oid);
+        let oid = if is_new { 0 } else { object.oid };
+        all.push(match object.kind {
+            ObjectKind::Trigger(_) => continue,
+            ObjectKind::Routine(_) => routine_object(&object, catalog),
+            ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
+            ObjectKind::View(_) | ObjectKind::Enum(_) => {
+                relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
+            }
+            ObjectKind::Schema => Object {
+                name: ObjectName::Schema(object.name.clone()),
+                class: ObjectClass::Schema,
+                oid,
+                shown: object.name.clone(),
+            },
+        });
+    }
+    all
+}
+
+/// DROP OWNED: objects of the roles go, and their privileges on others.
+fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Command>, SqlError> {
+    if roles.iter().any(|role| !catalog.actor.is_member(*role)) {
+        return Err(refused("drop objects"));
+    }
+    let (mut commands, mut last) = (Vec::new(), Vec::new());
+    let database =
+        Object { name: ObjectName::Database, class: ObjectClass::Database, oid: DATABASE_OID, shown: String::new() };
+    for object in all_objects(catalog).into_iter().chain([database]) {
+        let access = catalog.view.access(object.oid);
+        if object.oid != 0
+            && object.oid != PUBLIC_SCHEMA_OID
+            && object.oid != DATABASE_OID
+            && roles.contains(&access.owner)
+        {
+            let table = catalog.view.tables().find(|table| table.id.0 == object.oid);
+            match (table, object.class) {
+                (Some(table), _) => commands.push(Command::DropTable {
+                    namespace: table.namespace.clone(),
+                    name: table.name.clone(),
+                    if_exists: true,
+                }),
+                // A schema goes after what is in it, and a table takes its sequences with it.
+                (None, ObjectClass::Schema) => last.push(Command::DropObject { oid: object.oid }),
+                (None, ObjectClass::Sequence) if is_column_sequence(catalog, object.oid) => {}
+                (None, _) => commands.push(Command::DropObject { oid: object.oid }),
+            }
+            continue;
+        }
+        for grant in access.grants.iter().filter(|grant| roles.contains(&grant.grantee)) {
+            let grant = Grant { privileges: object.class.all(), ..*grant };
+            let change = AccessChange::Revoke { grant, options_only: false };
+            commands.push(Command::ChangeAccess { object: object.name.clone(), change });
+        }
+    }
+    let jobs =
+        catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
+    commands.extend(jobs.map(|job| Command::DropJob { id: job.id }));
+    commands.append(&mut last);
+    Ok(commands)
+}
+
+fn is_column_sequence(catalog: &StatementCatalog, oid: u32) -> bool {
+    let mut objects = catalog.view.objects();
+    objects.any(|object| {
+        object.oid == oid && matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some())
+    })
+}

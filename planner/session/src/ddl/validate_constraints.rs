@@ -1,0 +1,112 @@
+//! Proves that the existing rows of a table satisfy a new constraint. The table is claimed first, so no row can come
+//! that was checked by the old definition (R17, R18).
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind, Key};
+use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_VIOLATION, UNIQUE_VIOLATION};
+use meridian_proto::{ColumnId, SqlType, TableId};
+use tokio_util::sync::CancellationToken;
+
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    pub(crate) async fn prove_not_null(
+        &mut self,
+        table: &Table,
+        column: &str,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let query = format!("SELECT 1 FROM {} WHERE {} IS NULL", path(table), quote_identifier(column));
+        if self.counterexample(table, &query, cancel).await?.is_none() {
+            return Ok(());
+        }
+        let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+        Err(SqlError::new(NOT_NULL_VIOLATION, message).about_column(table, column))
+    }
+
+    pub(crate) async fn prove(
+        &mut self,
+        table: &Table,
+        constraint: &Constraint,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (name, rows, columns) = (&constraint.name, path(table), quoted_names(table, &constraint.columns));
+        let list = columns.join(", ");
+        let present = columns.iter().map(|column| format!("a.{column} IS NOT NULL")).collect::<Vec<_>>().join(" AND ");
+        let error = match &constraint.kind {
+            ConstraintKind::Index(_) => None,
+            ConstraintKind::Key(key) => {
+                let parts = if key.parts.is_empty() { &columns } else { &key.parts };
+                let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
+                let error = SqlError::new(UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
+                self.counterexample(table, &query, cancel)
+                    .await?
+                    .map(|key| error.with_detail(format!("Key ({list})=({key}) is duplicated.")))
+            }
+            ConstraintKind::Check(condition) => {
+                let message =
+                    format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
+                let query = format!("SELECT 1 FROM {rows} WHERE NOT ({condition})");
+                self.counterexample(table, &query, cancel).await?.map(|_| SqlError::new(CHECK_VIOLATION, message))
+            }
+            ConstraintKind::Foreign(foreign) => {
+                self.hold_referenced(foreign.table, cancel).await?;
+                let (other, _) = self.definition(foreign.table).await?;
+                let pairs = columns
+                    .iter()
+                    .zip(quoted_names(&other, &foreign.columns))
+                    .map(|(own, of)| format!("a.{own} = b.{of}"));
+                let partner =
+                    format!("SELECT 1 FROM {} b WHERE {}", path(&other), pairs.collect::<Vec<_>>().join(" AND "));
+                let query = format!("SELECT {list} FROM {rows} a WHERE {present} AND NOT EXISTS ({partner})");
+                let message =
+                    format!("insert or update on table \"{}\" violates foreign key constraint \"{name}\"", table.name);
+                let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);
+                self.counterexample(table, &query, cancel)
+                    .await?
+                    .map(|key| SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail(key)))
+            }
+        };
+        error.map_or(Ok(()), |error| Err(error.about(table, Some(name))))
+    }
+
+    /// Claims the table that a new foreign key refers to. Others do not know the key yet, and would delete referenced
+    /// rows.
+    pub(crate) async fn hold_referenced(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.lock_table(table, None, cancel).await?;
+        self.store_columns(table, cancel).await
+    }
+
+    /// The values of the first row of a query over a table, as a list.
+    async fn counterexample(
+        &mut self,
+        table: &Table,
+        query: &str,
+        cancel: &CancellationToken,
+    ) -> Result<Option<String>, SqlError> {
+        self.store_columns(table.id, cancel).await?;
+        let (row, format) = (self.rows_of(&format!("{query} LIMIT 1"), cancel).await?, self.format());
+        let values = row.schema_ref().fields().iter().zip(row.columns());
+        let texts = values.map(|(field, values)| {
+            SqlType::of_field(field)
+                .and_then(|of| meridian_pgtypes::to_text(&of, values, 0, &format))
+                .unwrap_or_else(|| "null".to_owned())
+        });
+        Ok((row.num_rows() > 0).then(|| texts.collect::<Vec<_>>().join(", ")))
+    }
+}
+
+/// A query for the values of a key that several rows have.
+fn duplicates(table: &str, key: &Key, parts: &[String]) -> String {
+    let mut covered = vec![format!("({})", key.condition.as_deref().unwrap_or("true"))];
+    covered.extend(parts.iter().filter(|_| !key.nulls_equal).map(|part| format!("({part}) IS NOT NULL")));
+    let list = parts.join(", ");
+    format!("SELECT {list} FROM {table} WHERE {} GROUP BY {list} HAVING count(*) > 1", covered.join(" AND "))
+}
+
+fn quoted_names(table: &Table, columns: &[ColumnId]) -> Vec<String> {
+    columns.iter().filter_map(|id| table.schema.column(*id)).map(|column| quote_identifier(&column.name)).collect()
+}

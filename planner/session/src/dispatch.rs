@@ -1,0 +1,233 @@
+//! Dispatches a statement to the code that executes it, and describes its result in advance.
+
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_catalog::system::EXTENSION;
+use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::continuous::ContinuousStatement;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION};
+use tokio_util::sync::CancellationToken;
+
+use crate::query::columns::{call_columns, computed_columns, text_column};
+use crate::session::Session;
+use crate::settings::{is_role, show_all_columns, show_columns};
+
+/// The types of a statement's parameters, and the columns of its result if it has one.
+pub(crate) type Described = (Vec<SqlType>, Option<Vec<OutputColumn>>);
+
+impl Session {
+    pub(crate) async fn dispatch(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        match statement {
+            Statement::Query(query) => self.select(query, parameters, cancel).await,
+            Statement::LockingQuery(query) => self.select_locked(query, parameters, cancel).await,
+            Statement::Insert(insert) => Box::pin(self.insert(insert, parameters, cancel)).await,
+            Statement::Change(change) => Box::pin(self.change(change, parameters, cancel)).await,
+            Statement::Merge(merge) => Box::pin(self.merge(merge, parameters, cancel)).await,
+            Statement::Steps(steps) => Box::pin(self.run_steps(steps, parameters, cancel)).await,
+            Statement::Truncate { names, only, cascade, restarts } => {
+                Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
+            }
+            Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
+            Statement::Comment { on, text } => self.comment(on, text, cancel).await,
+            Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
+            Statement::CopyFrom(copy) => self.copy_from(copy, cancel).await,
+            Statement::CopyTo(copy) => self.copy_to(copy, cancel).await,
+            Statement::CreateTable(create) => Box::pin(self.create_table(create, cancel)).await,
+            Statement::CreateTableAs(create) => Box::pin(self.create_table_as(create, parameters, cancel)).await,
+            Statement::DropTable { names, if_exists, cascade } => {
+                self.drop_tables(names, *if_exists, *cascade, cancel).await
+            }
+            Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
+            Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
+            Statement::ComputedCall(call) => Box::pin(self.computed_call(call, parameters, cancel)).await,
+            Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
+            Statement::AlterCompression(alter) => self.set_compression(alter, cancel).await,
+            Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
+            Statement::CreateObject(create) => self.create_object(create, cancel).await,
+            Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
+            Statement::Role(role) => self.change_roles(role, cancel).await,
+            Statement::Call(query) => match Box::pin(self.called_refresh(query, parameters, cancel)).await? {
+                Some(refresh) => {
+                    let refresh = Statement::Continuous(ContinuousStatement::Refresh(refresh).into());
+                    Box::pin(self.run_statement(&refresh, &[], cancel)).await
+                }
+                None => self.call(query, parameters, cancel).await,
+            },
+            Statement::Code(code) => self.run_code(code, parameters).await,
+            Statement::Begin { modes, start } => self.begin(*modes, *start),
+            Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
+            Statement::Rollback { chain } => self.end(false, *chain).await,
+            Statement::Savepoint { name } => self.savepoint(name),
+            Statement::RollbackTo { name } => self.rollback_to(name).await,
+            Statement::Release { name } => self.release(name),
+            Statement::Declare(declare) => self.declare(declare, parameters, cancel).await,
+            Statement::Fetch { name, direction, moves } => self.fetch(name, *direction, *moves, cancel).await,
+            Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
+            Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
+            Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
+            Statement::LockTables(lock) => Box::pin(self.lock_tables(lock, cancel)).await,
+            Statement::CreateExtension { name } => self.create_extension(name),
+            Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
+            Statement::SetTransaction { modes, session } => {
+                self.set_modes(*modes, *session)?;
+                Ok(Outcome::Done { tag: "SET".to_owned() })
+            }
+            Statement::Set { name, value, local } => {
+                // This node's catalog may lag behind an acknowledged CREATE ROLE or REVOKE.
+                if is_role(name) {
+                    Box::pin(self.describing_catalog(true)).await?;
+                }
+                self.set(name, value, *local)
+            }
+            Statement::Show { name } => self.show(name),
+            Statement::ShowAll => self.show_all(),
+            Statement::Vacuum { tag, queries } => self.vacuum(tag, queries).await,
+            Statement::Reset { name } => self.reset(name.as_deref()),
+            Statement::DiscardAll => self.discard_all(),
+            Statement::Prepare { name, types, statement } => {
+                let known: Vec<_> = types.iter().cloned().map(Some).collect();
+                let prepared = Box::pin(self.prepare((**statement).clone(), &known)).await?;
+                self.save_prepared(name, prepared, true)?;
+                Ok(Outcome::Done { tag: "PREPARE".to_owned() })
+            }
+            Statement::Execute { name, arguments } => {
+                let prepared = self.find_prepared(name)?;
+                let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
+                Box::pin(self.run_statement(&prepared.statement, &parameters, cancel)).await
+            }
+            Statement::Deallocate { name } => self.deallocate(name.as_deref()),
+            Statement::Explain { options, statement } => self.explain(*options, statement, parameters, cancel).await,
+            Statement::Refused(error) => Err(error.clone()),
+        }
+    }
+
+    fn deallocate(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
+        match name {
+            None => self.prepared.clear(),
+            Some(name) => {
+                self.find_prepared(name)?;
+                self.drop_prepared(name);
+            }
+        }
+        let tag = if name.is_none() { "DEALLOCATE ALL" } else { "DEALLOCATE" };
+        Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    async fn vacuum(&mut self, tag: &str, queries: &[String]) -> Result<Outcome, SqlError> {
+        if tag == "VACUUM" && self.is_in_block() {
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
+        }
+        for query in queries {
+            self.describe_query(&*parse_query_text(query)?, &[]).await?;
+        }
+        self.notice(
+            "NOTICE",
+            SUCCESSFUL_COMPLETION,
+            format!("{tag} has nothing to do: data nodes maintain their tables by themselves"),
+        );
+        Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    /// Accepts CREATE EXTENSION for the built-in extensions. Scripts for a new database leave out IF NOT EXISTS.
+    fn create_extension(&mut self, name: &str) -> Result<Outcome, SqlError> {
+        if ![EXTENSION, "timescaledb_toolkit", "plpgsql"].contains(&name) {
+            return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
+        }
+        self.notice("NOTICE", DUPLICATE_OBJECT, format!("extension \"{name}\" already exists, skipping"));
+        Ok(Outcome::Done { tag: "CREATE EXTENSION".to_owned() })
+    }
+
+    fn discard_all(&mut self) -> Result<Outcome, SqlError> {
+        if self.is_in_block() {
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "DISCARD ALL cannot run inside a transaction block"));
+        }
+        self.temporary = None;
+        self.prepared.clear();
+        self.cursors.close(None)?;
+        self.settings().reset_all();
+        self.gateway.locks.unlock_all(self.pid);
+        Ok(Outcome::Done { tag: "DISCARD ALL".to_owned() })
+    }
+
+    /// The types of a statement's parameters, and the columns of its result.
+    pub(crate) async fn describe(
+        &mut self,
+        statement: &Statement,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
+        Ok(match statement {
+            Statement::Query(query) => {
+                let (parameters, columns) = self.describe_prepared(query, known).await?;
+                (parameters, Some(columns))
+            }
+            Statement::LockingQuery(query) => {
+                let (parameters, columns) = self.describe_query(&query.shown, known).await?;
+                (parameters, Some(columns))
+            }
+            Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
+            Statement::Call(query) => {
+                let arguments = called_procedure(query, &[REFRESH, REFRESH_POLICY]).map(|(_, arguments)| arguments);
+                (self.describe_query(arguments.as_ref().unwrap_or(query), known).await?.0, None)
+            }
+            Statement::Code(code) => {
+                self.describing(|session, catalog| session.describe_code(catalog, code, known)).await?
+            }
+            Statement::Insert(insert) => {
+                self.describing(|session, catalog| session.describe_insert(catalog, insert, &[], known)).await?
+            }
+            Statement::Change(change) => {
+                self.describing(|session, catalog| session.describe_change(catalog, change, known)).await?
+            }
+            Statement::Merge(merge) => {
+                self.describing(|session, catalog| session.describe_merge(catalog, merge, known)).await?
+            }
+            Statement::Steps(steps) => Box::pin(self.describe_steps(steps, known)).await?,
+            Statement::Explain { statement, .. } => {
+                let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
+                (parameters, Some(vec![text_column("QUERY PLAN")]))
+            }
+            Statement::Execute { name, .. } => (plain, self.find_prepared(name)?.columns),
+            Statement::Declare(declare) => (self.describe_prepared(&declare.query, known).await?.0, None),
+            Statement::Fetch { name, moves: false, .. } => (plain, Some(self.cursors.columns(name)?)),
+            Statement::Show { name } => {
+                // Fails for an unknown name already here, as PostgreSQL does.
+                self.settings().get(name)?;
+                (plain, Some(show_columns(name)))
+            }
+            Statement::ShowAll => (plain, Some(show_all_columns())),
+            Statement::CreateHypertable(call) => {
+                (plain, Some(call_columns(call.function, call.as_table, call.generalized)))
+            }
+            Statement::ChangeSpace(call) => (plain, Some(call_columns(call.function, call.as_table, call.generalized))),
+            Statement::ComputedCall(call) => {
+                let query = parse_query_text(call.query.as_deref().unwrap_or("SELECT 1"))?;
+                (self.describe_query(&query, known).await?.0, Some(computed_columns(call)?.1))
+            }
+            Statement::Refused(error) => return Err(error.clone()),
+            _ => (plain, None),
+        })
+    }
+}
+
+/// Adds the parameter types of one part of a statement to the known ones. A part calls the parameters of other parts
+/// texts, so texts stay open.
+pub(crate) fn learn_all(known: &mut Vec<Option<SqlType>>, found: Vec<SqlType>) {
+    known.resize(known.len().max(found.len()), None);
+    for (known, found) in known.iter_mut().zip(found).filter(|(_, found)| *found != SqlType::Text) {
+        known.get_or_insert(found);
+    }
+}
+
+pub(crate) fn or_texts(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
+    known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()
+}

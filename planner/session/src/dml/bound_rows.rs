@@ -1,0 +1,124 @@
+//! Rows of a prepared INSERT that are read from the bytes of their parameters straight into columns, as COPY reads its
+//! rows. This serves tables whose rows need no check beyond their types and NOT NULL.
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use bytes::Bytes;
+use meridian_pgtypes::{ColumnBuilder, Format, ValueError};
+use meridian_planner_syntax::statement::Insert;
+use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_proto::SqlType;
+
+use super::rows::RowMaker;
+
+/// Initial capacity of a column.
+const ROWS_EXPECTED: usize = 128;
+
+/// The parameters of one execution, as the client has sent them in UTF-8.
+pub struct Bound<'a> {
+    /// Types that the client declared; 0 or absent where it declared none.
+    pub oids: &'a [u32],
+    pub values: &'a [Option<Bytes>],
+    pub is_binary: &'a [bool],
+}
+
+/// The number of a parameter that cannot be read, and the reason.
+pub type BadParameter = (usize, ValueError);
+
+#[derive(Default)]
+pub(crate) struct BoundRows {
+    /// One builder for each provided column; empty before the first row.
+    columns: Vec<ColumnBuilder>,
+    /// The statement that `sources` belongs to.
+    statement: Option<Arc<Insert>>,
+    /// For each provided column, its parameter; `None` if the statement needs the general way.
+    sources: Option<Vec<Source>>,
+}
+
+struct Source {
+    parameter: usize,
+    not_null: bool,
+    /// Size of an integer that is narrower than its column. Drivers declare the smallest type that holds the value.
+    narrow_bytes: Option<usize>,
+}
+
+impl BoundRows {
+    /// Prepares for an execution of a statement whose parameters have these `types`.
+    pub fn select(&mut self, insert: &Arc<Insert>, values: &Values, types: &[SqlType], oids: &[u32], maker: &RowMaker) {
+        if !self.statement.as_ref().is_some_and(|known| Arc::ptr_eq(known, insert)) {
+            (self.statement, self.sources) = (Some(Arc::clone(insert)), sources(values, types, oids, maker));
+        }
+    }
+
+    /// Adds a row, or returns false if it needs the general way. After an error the columns are unusable.
+    pub fn push(&mut self, bound: &Bound<'_>, maker: &RowMaker, format: &Format) -> Result<bool, BadParameter> {
+        let takes = |source: &Source| {
+            source.takes(bound.values[source.parameter].as_deref(), bound.is_binary[source.parameter])
+        };
+        let Some(sources) = self.sources.as_ref().filter(|sources| sources.iter().all(takes)) else { return Ok(false) };
+        if self.columns.is_empty() {
+            let builder =
+                |position: &usize| ColumnBuilder::new(&maker.table.schema.columns[*position].sql_type, ROWS_EXPECTED);
+            self.columns = maker.given.iter().map(builder).collect();
+        }
+        for (source, column) in sources.iter().zip(&mut self.columns) {
+            let Some(bytes) = &bound.values[source.parameter] else {
+                column.push_null();
+                continue;
+            };
+            let pushed = match (bound.is_binary[source.parameter], source.narrow_bytes) {
+                (false, _) => column.push_text(bytes, format),
+                (true, None) => column.push_binary(bytes),
+                (true, Some(_)) => column.push_text(integer(bytes).to_string().as_bytes(), format),
+            };
+            pushed.map_err(|error| (source.parameter + 1, error))?;
+        }
+        Ok(true)
+    }
+
+    /// The provided columns of the rows since the last call; none if there is no row.
+    pub fn take(&mut self) -> Vec<ArrayRef> {
+        self.columns.drain(..).map(|mut column| column.finish()).collect()
+    }
+}
+
+impl Source {
+    /// Whether the value is sure to mean the same for its declared type and for its column.
+    fn takes(&self, value: Option<&[u8]>, is_binary: bool) -> bool {
+        match (value, self.narrow_bytes) {
+            (None, _) => !self.not_null,
+            (Some(bytes), Some(size)) => is_binary && bytes.len() == size,
+            (Some(_), None) => true,
+        }
+    }
+}
+
+fn sources(values: &Values, types: &[SqlType], oids: &[u32], maker: &RowMaker) -> Option<Vec<Source>> {
+    use SqlType::{Float8, Int2, Int4, Int8, Text, Varchar};
+    let source = |(index, position): (usize, &usize)| {
+        let column = &maker.table.schema.columns[*position];
+        let Cell::Parameter(number) = values.cell(0, index) else { return None };
+        let sent = types
+            .get(number - 1)
+            .filter(|sent| oids.get(number - 1).is_none_or(|oid| [0, sent.oid()].contains(oid)))?;
+        let narrow_bytes = match (sent, &column.sql_type) {
+            (Int2, Int4 | Int8 | Float8) => Some(2),
+            (Int4, Int8 | Float8) => Some(4),
+            (Text | Varchar(None), Text | Varchar(None)) => None,
+            (sent, wanted) if sent == wanted => None,
+            _ => return None,
+        };
+        values.is_plain(0, index, &column.sql_type).then_some(Source {
+            parameter: number - 1,
+            not_null: column.not_null,
+            narrow_bytes,
+        })
+    };
+    (values.rows == 1 && values.width > 0).then(|| maker.given.iter().enumerate().map(source).collect())?
+}
+
+/// A signed big-endian integer of at most 8 bytes.
+fn integer(bytes: &[u8]) -> i64 {
+    bytes.iter().fold(-i64::from(bytes[0] >> 7), |high, byte| (high << 8) | i64::from(*byte))
+}

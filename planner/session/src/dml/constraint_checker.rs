@@ -1,0 +1,230 @@
+//! Checks what a statement writes against the constraints of all affected tables. Keys are locked first, and then
+//! looked up at a new snapshot. So earlier writes of a key are visible, and no other transaction can write it before
+//! this one ends (R21).
+
+mod unique;
+mod deferral;
+mod replaced;
+mod conversion;
+mod foreign;
+mod upsert;
+mod keys;
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, NullArray, RecordBatch, UInt32Array};
+use arrow::datatypes::UInt32Type;
+use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_physical::look_up::rows_like;
+use meridian_planner_physical::source::{ClusterSource, ReadStamp};
+use meridian_proto::catalog::Table;
+use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::{CommandId, Ts};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::deferral::{Deferral, Modes};
+pub(crate) use self::foreign::has_references;
+pub(crate) use self::keys::{Admitted, Hashes, Watch};
+pub(crate) use self::replaced::Replaced;
+use self::unique::RowKeys;
+pub(crate) use self::upsert::{Upsert, learn_types};
+use crate::context::GatewayContext;
+use crate::ddl::constraints::keys_of;
+use crate::routines::CheckerCode;
+use crate::session::Session;
+use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
+use crate::stream::{cancellable, start};
+
+pub(crate) struct ConstraintChecker {
+    pub gateway: Arc<GatewayContext>,
+    /// Catalog of the statement.
+    pub catalog: StatementCatalog,
+    pub writes: Transaction,
+    /// Number with which the next rows are written. Lookups see all rows with lower ones.
+    pub command: CommandId,
+    pub wait: LockWait,
+    /// Whether other transactions may lock the same rows in shared mode, too.
+    pub is_shared: bool,
+    pub cancel: CancellationToken,
+    pub environment: Arc<Environment>,
+    /// Snapshot of a REPEATABLE READ transaction.
+    kept_snapshot: Option<Ts>,
+    /// Referenced keys that were found, and are locked.
+    pub referenced: Hashes,
+    /// Deferred foreign keys of the open transaction; `None` without one.
+    pub deferral: Option<Deferral>,
+    /// `None` unless the statement has several parts.
+    replaced: Option<Replaced>,
+    pub code: CheckerCode,
+}
+
+/// A snapshot taken after locks were acquired, with its catalog.
+pub(crate) struct Now {
+    pub snapshot: StatementSnapshot,
+    pub catalog: StatementCatalog,
+}
+
+impl Session {
+    /// Creates a checker with the writes of the open transaction, or with `own`. The caller must pass it to
+    /// [`Session::give_back`].
+    pub(crate) fn checker(
+        &mut self,
+        own: Option<Transaction>,
+        catalog: &StatementCatalog,
+        command: CommandId,
+        cancel: &CancellationToken,
+    ) -> ConstraintChecker {
+        let writes = match &mut self.transaction {
+            Some(open) => open.writes_mut().take(),
+            None => own,
+        };
+        let wait = self.lock_wait();
+        ConstraintChecker {
+            writes: writes.unwrap_or_else(|| self.gateway.begin(self.pid)),
+            gateway: Arc::clone(&self.gateway),
+            catalog: catalog.unchecked(),
+            command,
+            wait,
+            is_shared: false,
+            cancel: cancel.clone(),
+            environment: self.environment(),
+            kept_snapshot: self.transaction.as_ref().and_then(|open| open.kept_snapshot()),
+            referenced: Hashes::default(),
+            replaced: self.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
+            deferral: self.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
+            // Last, since it takes the rest of the transaction.
+            code: self.checker_code(),
+        }
+    }
+
+    /// Returns the writes to the open transaction. Without one they are returned to the caller.
+    pub(crate) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
+        self.take_checker_code(checker.code);
+        let Some(open) = &mut self.transaction else { return Some(checker.writes) };
+        *open.writes_mut() = Some(checker.writes);
+        *open.replaced_mut() = checker.replaced;
+        *open.deferral_mut() = checker.deferral.unwrap_or_default();
+        open.continue_after(checker.command);
+        None
+    }
+}
+
+impl ConstraintChecker {
+    pub(crate) async fn now(&self) -> Result<Now, SqlError> {
+        let cluster = &self.gateway.cluster;
+        let (snapshot, version) = cancellable(&self.cancel, cluster.meta.timestamp(meta_deadline())).await?;
+        let view = cancellable(&self.cancel, cluster.catalog.wait_for(version, meta_deadline())).await?;
+        Ok(self.at(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command }))
+    }
+
+    fn at(&self, snapshot: StatementSnapshot) -> Now {
+        let (cluster, ts, version) = (&self.gateway.cluster, snapshot.ts, snapshot.version);
+        let own = Some((self.writes.id(), self.command));
+        let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
+        let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
+        let catalog = StatementCatalog { view: Arc::clone(&snapshot.view), source, ..self.catalog.clone() };
+        Now { snapshot, catalog }
+    }
+
+    /// Rows of a table that may have these values in the columns at `positions`. Without values, all rows. `is_narrow`:
+    /// only those columns are read.
+    fn search(
+        &self,
+        now: &Now,
+        table: &Arc<Table>,
+        positions: &[usize],
+        values: &[ArrayRef],
+        is_narrow: bool,
+    ) -> Result<RowStream, SqlError> {
+        match rows_like(&now.catalog.reader(), table, positions, values, is_narrow)? {
+            Some(plan) => start(plan, &self.gateway, &self.cancel),
+            None => Ok(Box::pin(futures::stream::empty())),
+        }
+    }
+
+    /// Locks the hashes of rows, each in the chunk of its row. Returns true if the rows are known to be newer than
+    /// all of their chunk. Every key contains the time, so their keys are free then.
+    async fn lock_keys(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        hashes: &[RowKeys],
+    ) -> Result<bool, SqlError> {
+        if hashes.iter().flatten().all(Option::is_none) {
+            return Ok(false);
+        }
+        let (version, numbered) = (self.catalog.view.version(), numbered_keys(table, rows)?);
+        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, &numbered, version)).await?;
+        // All transactions lock chunks in the same order, which avoids most deadlocks.
+        parts.sort_by_key(|(chunk, _)| *chunk);
+        // Each question visits a shard, so one lookup is cheaper for several chunks.
+        let (time_min, mut are_newest) = (if parts.len() == 1 { time_min(table, rows) } else { None }, false);
+        for (chunk, part) in parts {
+            let numbers = part.column(rows.num_columns()).as_primitive::<UInt32Type>().values();
+            let exclusive =
+                hashes.iter().flat_map(|of| numbers.iter().filter_map(|row| Some(of[*row as usize]? as u64))).collect();
+            let lock = Lock { exclusive, wants_time_max: time_min.is_some(), ..Lock::default() };
+            let locked = cancellable(&self.cancel, self.writes.request_lock(chunk, lock, Ts(0), self.wait)).await?;
+            are_newest = time_min.zip(locked.time_max).is_some_and(|(new, known)| new > known);
+        }
+        Ok(are_newest)
+    }
+
+    /// Makes schema changes wait for this transaction, as if it had staged these rows already.
+    pub(crate) async fn announce(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
+        let first = rows.slice(0, 1);
+        for (chunk, _) in
+            cancellable(&self.cancel, self.writes.by_chunk(table, &first, self.catalog.view.version())).await?
+        {
+            cancellable(&self.cancel, self.writes.announce(chunk, self.wait)).await?;
+        }
+        Ok(())
+    }
+
+    /// Locks rows as `snapshot` saw them. Fails with `Conflict` if one was changed since. Returns false if another
+    /// transaction has locked one and this one does not wait.
+    pub(crate) async fn lock_rows(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<bool, SqlError> {
+        if rows.num_rows() == 0 {
+            return Ok(true);
+        }
+        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await?;
+        parts.sort_by_key(|(chunk, _)| *chunk);
+        for (chunk, part) in parts {
+            let mut lock = rows_to_lock(table, &part)?;
+            if self.is_shared {
+                lock.shared = std::mem::take(&mut lock.exclusive);
+            }
+            if !cancellable(&self.cancel, self.writes.lock(chunk, lock, snapshot.ts, self.wait)).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The earliest time of rows of a hypertable.
+fn time_min(table: &Table, rows: &RecordBatch) -> Option<i64> {
+    let position = table.schema.position_of(table.hypertable()?.time_column)?;
+    arrow::compute::min(&numbers_of_times(rows.column(position)).ok()?)
+}
+
+/// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, then the rows' numbers.
+fn numbered_keys(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
+    let key = keys_of(table).next().map_or(&[][..], |(constraint, _)| &constraint.columns);
+    let nothing: ArrayRef = Arc::new(NullArray::new(rows.num_rows()));
+    let numbers: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32));
+    let columns = table.schema.columns.iter().zip(rows.columns());
+    let columns = columns.map(|(column, values)| if key.contains(&column.id) { values } else { &nothing });
+    Ok(RecordBatch::try_from_iter_with_nullable(
+        columns.chain([&numbers]).map(|values| ("", Arc::clone(values), true)),
+    )?)
+}

@@ -1,0 +1,429 @@
+//! Foreign keys. Inserted rows must refer to existing rows. Rows that refer to deleted rows prevent the deletion, or
+//! are deleted or changed with them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
+use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
+use futures::TryStreamExt;
+use meridian_client::cluster::Lock;
+use meridian_client::cluster::transaction::StatementStamp;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Planning;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
+use meridian_proto::key_hash::{as_referenced, key_hashes};
+use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
+use meridian_proto::{SqlType, Ts};
+
+use super::conversion::{assigned_values, equal_values};
+use super::deferral::Dangling;
+use super::unique::key_text;
+use super::{ConstraintChecker, Hashes, Now};
+use crate::ddl::constraints::referring;
+use crate::dml::rows::RowMaker;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::cancellable;
+
+/// A foreign key, with its columns in the order of the key that it refers to.
+struct Reference {
+    name: String,
+    oid: u32,
+    timing: Timing,
+    /// Positions of the columns in the referring table.
+    positions: Vec<usize>,
+    /// Positions of the columns in the referenced table.
+    referred: Vec<usize>,
+    /// Types of the columns in the referenced table.
+    types: Vec<SqlType>,
+    /// Types of the columns in the referring table.
+    own_types: Vec<SqlType>,
+    seed: u64,
+}
+
+impl Reference {
+    fn new(table: &Table, constraint: &Constraint, foreign: &ForeignKey, other: &Table) -> Option<Self> {
+        let key = other.constraints.iter().find(|key| key.is_key_of(&foreign.columns))?;
+        let mut made = Self {
+            name: constraint.name.clone(),
+            oid: constraint.oid,
+            timing: foreign.timing,
+            positions: Vec::new(),
+            referred: Vec::new(),
+            types: Vec::new(),
+            own_types: Vec::new(),
+            seed: key.oid.into(),
+        };
+        for column in &key.columns {
+            let place = foreign.columns.iter().position(|referred| referred == column)?;
+            made.positions.push(table.schema.position_of(constraint.columns[place])?);
+            made.own_types.push(table.schema.column(constraint.columns[place])?.sql_type.clone());
+            made.referred.push(other.schema.position_of(*column)?);
+            made.types.push(other.schema.column(*column)?.sql_type.clone());
+        }
+        Some(made)
+    }
+
+    /// The referenced values, in the types of the key. A value that no key can equal becomes NULL.
+    fn values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        let types = self.own_types.iter().zip(&self.types);
+        self.positions.iter().zip(types).map(|(at, (from, to))| equal_values(rows.column(*at), from, to)).collect()
+    }
+
+    fn hashes(&self, values: &[ArrayRef]) -> Result<Vec<Option<u128>>, SqlError> {
+        let columns: Vec<_> = values.iter().cloned().zip(&self.types).collect();
+        Ok(key_hashes(&columns, false, self.seed)?)
+    }
+
+    fn hashes_of_pointing(&self, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
+        self.hashes(&self.values(rows)?)
+    }
+
+    fn keys(&self, rows: &RecordBatch) -> Vec<ArrayRef> {
+        self.referred.iter().map(|position| Arc::clone(rows.column(*position))).collect()
+    }
+
+    fn hashes_of_keys(&self, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
+        self.hashes(&self.keys(rows))
+    }
+
+    /// The keys among `values` whose hashes are wanted.
+    fn select(&self, values: &[ArrayRef], mut is_wanted: impl FnMut(u128) -> bool) -> Result<Vec<ArrayRef>, SqlError> {
+        let kept: BooleanArray =
+            self.hashes(values)?.into_iter().map(|hash| Some(hash.is_some_and(&mut is_wanted))).collect();
+        Ok(values.iter().map(|values| filter(values, &kept)).collect::<Result<_, _>>()?)
+    }
+
+    fn dangling(&self, referring: &Table, values: Vec<ArrayRef>, was_deleted: bool) -> Dangling {
+        Dangling { table: referring.id, constraint: self.oid, timing: self.timing, values, was_deleted }
+    }
+
+    /// Refuses a row whose value lies beyond the type of the key, such as a large bigint that refers to an integer.
+    fn check_fits(
+        &self,
+        referring: &Table,
+        referenced: &Table,
+        rows: &RecordBatch,
+        values: &[ArrayRef],
+        format: &Format,
+    ) -> Result<(), SqlError> {
+        let given = || self.positions.iter().map(|position| rows.column(*position));
+        if given().zip(values).all(|(given, values)| given.null_count() == values.null_count()) {
+            return Ok(());
+        }
+        let is_lost = |row: &usize| given().all(|of| of.is_valid(*row)) && values.iter().any(|of| of.is_null(*row));
+        let Some(row) = (0..rows.num_rows()).find(is_lost) else { return Ok(()) };
+        let columns = self.positions.iter().map(|position| &referring.schema.columns[*position]);
+        let key =
+            key_text(columns.zip(given()).map(|(of, values)| (of.name.as_str(), &of.sql_type, values)), row, format);
+        Err(self.error(referring, referenced, &key, false))
+    }
+
+    /// The error for the first of these keys.
+    fn violated(&self, referring: &Table, referenced: &Table, keys: &Dangling, format: &Format) -> SqlError {
+        let (table, positions) =
+            if keys.was_deleted { (referenced, &self.referred) } else { (referring, &self.positions) };
+        let mut parts = Vec::new();
+        for ((position, of), values) in positions.iter().zip(&self.types).zip(&keys.values) {
+            let column = &table.schema.columns[*position];
+            match equal_values(&values.slice(0, 1), of, &column.sql_type) {
+                Ok(value) => parts.push((column, value)),
+                Err(error) => return error,
+            }
+        }
+        let key = key_text(parts.iter().map(|(of, value)| (of.name.as_str(), &of.sql_type, value)), 0, format);
+        self.error(referring, referenced, &key, keys.was_deleted)
+    }
+
+    fn error(&self, referring: &Table, referenced: &Table, key: &str, was_deleted: bool) -> SqlError {
+        let table = if was_deleted { referenced } else { referring };
+        let violates = format!("on table \"{}\" violates foreign key constraint \"{}\"", table.name, self.name);
+        let error = if was_deleted {
+            SqlError::new(FOREIGN_KEY_VIOLATION, format!("update or delete {violates} on table \"{}\"", referring.name))
+                .with_detail(format!("{key} is still referenced from table \"{}\".", referring.name))
+        } else {
+            SqlError::new(FOREIGN_KEY_VIOLATION, format!("insert or update {violates}"))
+                .with_detail(format!("{key} is not present in table \"{}\".", referenced.name))
+        };
+        error.about(referring, Some(&self.name))
+    }
+}
+
+/// Whether foreign keys lead to or from a table.
+pub(crate) fn has_references(table: &Table, catalog: &StatementCatalog) -> bool {
+    let may_be_referenced = table.hypertable().is_none() && !table.constraints.is_empty();
+    table.constraints.iter().any(|constraint| constraint.foreign().is_some())
+        || may_be_referenced && !referring(catalog, table.id).is_empty()
+}
+
+impl ConstraintChecker {
+    /// Checks that inserted rows refer to existing rows. `gone` are the rows that they replace, whose references are
+    /// valid already.
+    pub(crate) async fn check_references(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        format: &Format,
+    ) -> Result<(), SqlError> {
+        for constraint in &table.constraints {
+            let Some(foreign) = constraint.foreign().filter(|_| come.num_rows() > 0) else { continue };
+            let other = self.catalog.table(foreign.table);
+            let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
+            let (Some(other), Some(reference)) = (other, reference) else {
+                let message = format!("the table that \"{}\" points to was changed", constraint.name);
+                return Err(SqlError::new(SERIALIZATION_FAILURE, message));
+            };
+            let values = reference.values(come)?;
+            reference.check_fits(table, &other, come, &values, format)?;
+            let mut known: Hashes = reference.hashes_of_pointing(gone)?.into_iter().flatten().collect();
+            if foreign.table == table.id {
+                known.extend(reference.hashes_of_keys(come)?.into_iter().flatten());
+            }
+            let values = reference.select(&values, |hash| !self.referenced.contains(&hash) && known.insert(hash))?;
+            let keys = reference.dangling(table, self.missing(&other, &reference, values).await?, false);
+            if !keys.values[0].is_empty() && !self.defer(&keys) {
+                return Err(reference.violated(table, &other, &keys, format));
+            }
+        }
+        Ok(())
+    }
+
+    fn defer(&mut self, keys: &Dangling) -> bool {
+        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys.clone(), self.replaced.is_some()))
+    }
+
+    /// Fails if one of the keys is still missing and still referred to.
+    pub(super) async fn check_dangling(&mut self, keys: &Dangling) -> Result<(), SqlError> {
+        let resolved = self.catalog.table(keys.table).and_then(|table| {
+            let constraint = table.constraints.iter().find(|of| of.oid == keys.constraint)?;
+            let other = self.catalog.table(constraint.foreign()?.table)?;
+            Some((Reference::new(&table, constraint, constraint.foreign()?, &other)?, Arc::clone(&table), other))
+        });
+        // The transaction may have dropped the constraint, or changed the type of its columns.
+        let Some((reference, table, other)) = resolved else { return Ok(()) };
+        let values = keys
+            .values
+            .iter()
+            .zip(&reference.types)
+            .map(|(values, of)| cast(values, &of.arrow()))
+            .collect::<Result<_, _>>()?;
+        let missing = self.missing(&other, &reference, values).await?;
+        if missing[0].is_empty() {
+            return Ok(());
+        }
+        let now = self.now().await?;
+        let pointing = self.pointing(&now, &table, &reference, &missing, true).await?;
+        if pointing.num_rows() == 0 {
+            return Ok(());
+        }
+        let left = reference.dangling(&table, reference.values(&pointing)?, keys.was_deleted);
+        Err(reference.violated(&table, &other, &left, &self.environment.format))
+    }
+
+    /// Locks keys of a referenced table, and returns those that it lacks.
+    async fn missing(
+        &mut self,
+        table: &Arc<Table>,
+        reference: &Reference,
+        values: Vec<ArrayRef>,
+    ) -> Result<Vec<ArrayRef>, SqlError> {
+        if values[0].is_empty() {
+            return Ok(values);
+        }
+        let mut missing: Hashes = reference.hashes(&values)?.into_iter().flatten().collect();
+        self.lock_related(table, false).await?;
+        self.lock_referred(table, &missing).await?;
+        let now = self.now().await?;
+        let mut batches = self.search(&now, table, &reference.referred, &values, true)?;
+        while let Some(keys) = batches.try_next().await? {
+            self.referenced
+                .extend(reference.hashes(keys.columns())?.into_iter().flatten().filter(|hash| missing.remove(hash)));
+        }
+        reference.select(&values, |hash| missing.contains(&hash))
+    }
+
+    /// Locks referenced keys, so that they exist until the end of the transaction.
+    async fn lock_referred(&mut self, table: &Table, hashes: &Hashes) -> Result<(), SqlError> {
+        // A referenced table has one chunk, or none yet.
+        let chunk = self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id);
+        let Some(chunk) = chunk else { return Ok(()) };
+        let lock = Lock { shared: hashes.iter().map(|hash| as_referenced(*hash) as u64).collect(), ..Lock::default() };
+        cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
+    }
+
+    /// Replaces rows by others, and enforces all constraints. `snapshot` is the snapshot at which the old rows were
+    /// read. If they were changed since, the call fails with a conflict.
+    pub(crate) async fn apply(
+        &mut self,
+        table: &Arc<Table>,
+        gone: RecordBatch,
+        come: RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let format = Arc::clone(&self.environment.format);
+        self.replace(table, &gone, &come, snapshot, false).await?;
+        // A list instead of recursion: a chain of references may be as long as its table.
+        let mut written = std::collections::VecDeque::from([(Arc::clone(table), gone, come)]);
+        while let Some((table, gone, come)) = written.pop_front() {
+            self.command.0 += 1;
+            self.referenced.clear();
+            for (other, reference, foreign) in self.references_to(&table) {
+                // With new rows this is an UPDATE, which has a new row for each old one.
+                let action = if come.num_rows() > 0 { foreign.on_update } else { foreign.on_delete };
+                let followed = self.follow(action, (&table, &other), &reference, &gone, &come).await?;
+                written.extend(followed.map(|(gone, come)| (other, gone, come)));
+            }
+            self.check_references(&table, &gone, &come, &format).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::apply`], without foreign keys. `is_all`: the transaction writes nothing else.
+    pub(crate) async fn replace(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        is_all: bool,
+    ) -> Result<(), SqlError> {
+        self.lock_rows(table, gone, snapshot).await?;
+        self.code.note(table, gone, come)?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
+        if let Some(watch) = self.watch(table)? {
+            self.check_keys_of_change(&watch, table, gone, come).await?;
+        }
+        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
+        Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
+    }
+
+    /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
+    fn references_to(&self, table: &Table) -> Vec<(Arc<Table>, Reference, ForeignKey)> {
+        let mut found = referring(&self.catalog, table.id);
+        found.sort_by_key(|(_, constraint)| constraint.oid);
+        let resolved = |(other, constraint): (Arc<Table>, Constraint)| {
+            let (other, foreign) = (self.catalog.table(other.id)?, constraint.foreign()?);
+            let reference = Reference::new(&other, &constraint, foreign, table)?;
+            Some((other, reference, foreign.clone()))
+        };
+        found.into_iter().filter_map(resolved).collect()
+    }
+
+    /// Handles the rows of `other` that refer to deleted or changed keys. Returns them with their replacements.
+    async fn follow(
+        &mut self,
+        action: ReferenceAction,
+        (table, other): (&Table, &Arc<Table>),
+        reference: &Reference,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+    ) -> Result<Option<(RecordBatch, RecordBatch)>, SqlError> {
+        let (old, new) = (reference.hashes_of_keys(gone)?, reference.hashes_of_keys(come)?);
+        // NO ACTION is content if another row takes over the key.
+        let kept: Hashes = new.iter().flatten().copied().filter(|_| action == ReferenceAction::NoAction).collect();
+        let lost = old
+            .iter()
+            .enumerate()
+            .filter(|(row, hash)| new.get(*row) != Some(hash))
+            .filter_map(|(row, hash)| Some(((*hash)?, row)));
+        let lost: HashMap<u128, usize> = lost.filter(|(hash, _)| !kept.contains(hash)).collect();
+        if lost.is_empty() {
+            return Ok(None);
+        }
+        let keys = reference.select(&reference.keys(gone), |hash| lost.contains_key(&hash))?;
+        let refuses = matches!(action, ReferenceAction::NoAction | ReferenceAction::Restrict);
+        self.lock_related(other, !refuses).await?;
+        let now = self.now().await?;
+        let pointing = self.pointing(&now, other, reference, &keys, refuses).await?;
+        if pointing.num_rows() == 0 {
+            return Ok(None);
+        }
+        let changed = match action {
+            ReferenceAction::NoAction | ReferenceAction::Restrict => pointing.clone(),
+            ReferenceAction::Cascade if come.num_rows() == 0 => pointing.slice(0, 0),
+            _ => self.repointed(action, other, reference, &pointing, come, &lost)?,
+        };
+        let left = reference.select(&reference.values(&changed)?, |hash| lost.contains_key(&hash))?;
+        if action != ReferenceAction::Cascade && !left[0].is_empty() {
+            if action == ReferenceAction::NoAction && self.defer(&reference.dangling(other, keys, true)) {
+                return Ok(None);
+            }
+            return Err(reference.violated(
+                other,
+                table,
+                &reference.dangling(other, left, true),
+                &self.environment.format,
+            ));
+        }
+        let (_, pointing, changed) =
+            self.fire_for_action(other, &reference.positions, (pointing, changed), &now.snapshot).await?;
+        self.replace(other, &pointing, &changed, &now.snapshot, false).await?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
+        self.command.0 += 1;
+        Ok(Some((pointing, changed)))
+    }
+
+    /// Rows that refer to these keys. `wants_any`: the search ends with the first rows that it finds.
+    async fn pointing(
+        &self,
+        now: &Now,
+        table: &Arc<Table>,
+        reference: &Reference,
+        keys: &[ArrayRef],
+        wants_any: bool,
+    ) -> Result<RecordBatch, SqlError> {
+        let wanted: Hashes = reference.hashes(keys)?.into_iter().flatten().collect();
+        let mut values = Vec::new();
+        for (keys, (from, to)) in keys.iter().zip(reference.types.iter().zip(&reference.own_types)) {
+            values.push(equal_values(keys, from, to)?);
+        }
+        let (mut batches, mut found) = (self.search(now, table, &reference.positions, &values, false)?, Vec::new());
+        while let Some(batch) = batches.try_next().await? {
+            let points = reference.hashes_of_pointing(&batch)?;
+            let chosen: BooleanArray =
+                points.iter().map(|hash| Some(hash.is_some_and(|hash| wanted.contains(&hash)))).collect();
+            found.push(filter_record_batch(&batch, &chosen)?);
+            if wants_any && chosen.true_count() > 0 {
+                break;
+            }
+        }
+        Ok(concat_batches(&table.schema.arrow(), &found)?)
+    }
+
+    /// The referring rows with new values in their foreign key.
+    fn repointed(
+        &self,
+        action: ReferenceAction,
+        table: &Arc<Table>,
+        reference: &Reference,
+        pointing: &RecordBatch,
+        come: &RecordBatch,
+        lost: &HashMap<u128, usize>,
+    ) -> Result<RecordBatch, SqlError> {
+        let rows = pointing.num_rows();
+        let given: Vec<usize> = (0..table.schema.columns.len())
+            .filter(|position| action != ReferenceAction::SetDefault || !reference.positions.contains(position))
+            .collect();
+        let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
+        let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning, &self.gateway.base)?;
+        let mut columns = pointing.columns().to_vec();
+        let hashes = reference.hashes_of_pointing(pointing)?;
+        for (part, (position, referred)) in reference.positions.iter().zip(&reference.referred).enumerate() {
+            let wanted = &reference.own_types[part];
+            columns[*position] = match action {
+                ReferenceAction::Cascade => {
+                    let places = hashes.iter().map(|hash| hash.and_then(|hash| lost.get(&hash)).map(|row| *row as u32));
+                    let keys = take(come.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?;
+                    assigned_values(&keys, &reference.types[part], wanted)?
+                }
+                _ => new_null_array(&wanted.arrow(), rows),
+            };
+        }
+        let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
+        maker.complete(&given, rows)
+    }
+}

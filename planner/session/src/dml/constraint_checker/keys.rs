@@ -1,0 +1,437 @@
+//! Unique keys: new rows must differ from one another and from existing rows.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
+use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
+use datafusion::execution::SessionState;
+use futures::TryStreamExt;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::plan::Planning;
+use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::{Prehashed, as_referenced};
+use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
+
+use super::unique::{RowKeys, UniqueKey};
+use super::upsert::twice;
+use super::{ConstraintChecker, Now, Upsert};
+use crate::ddl::constraints::keys_of;
+use crate::statement_snapshot::StatementSnapshot;
+
+/// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
+/// others.
+const REMEMBERED_MAX: usize = 1 << 20;
+
+/// A set of keys by their hashes, which are not hashed again.
+pub(crate) type Hashes = HashSet<u128, Prehashed>;
+
+/// The result of checking new rows against the keys.
+pub(crate) struct Admitted {
+    /// Rows to insert.
+    pub new: RecordBatch,
+    /// Inserted and updated rows, in the order in which they were offered.
+    pub written: RecordBatch,
+    /// For each offered row, whether it is among those.
+    pub is_written: Vec<bool>,
+}
+
+/// The fate of new rows, as far as the first one that is refused.
+#[derive(Default)]
+struct Verdict {
+    is_new: Vec<bool>,
+    /// New rows that update an existing one.
+    offered: Vec<u32>,
+    /// For each of those, the key and the row among its holders.
+    held: Vec<(usize, usize)>,
+    /// For each key, the values of the rows that are inserted.
+    taken: Vec<Hashes>,
+    error: Option<SqlError>,
+}
+
+/// The keys of a table, and the values that the current statement has written.
+pub(crate) struct Watch {
+    keys: Vec<UniqueKey>,
+    /// The written values of each key.
+    seen: Vec<Hashes>,
+}
+
+/// Existing rows, found by the hashes of their keys.
+struct Holders {
+    /// The rows, if they were asked for.
+    rows: RecordBatch,
+    by_hash: HashMap<u128, usize, Prehashed>,
+}
+
+impl Watch {
+    /// Starts to watch a table's keys; `None` if it has none.
+    pub(crate) fn new(table: &Table, planning: &Planning, state: &SessionState) -> Result<Option<Self>, SqlError> {
+        let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning, state));
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        Ok((!keys.is_empty()).then(|| Self { seen: vec![Hashes::default(); keys.len()], keys }))
+    }
+
+    /// Whether the statement remembers too many keys, so that its rows must be looked up from now on.
+    pub(crate) fn is_full(&self) -> bool {
+        self.seen.iter().any(|seen| seen.len() > REMEMBERED_MAX)
+    }
+
+    pub(crate) fn forget(&mut self) {
+        self.seen.iter_mut().for_each(Hashes::clear);
+    }
+
+    /// Judges new rows in their order. `hashes` has one entry for each key; `holders` too, or none.
+    fn judge(
+        &self,
+        hashes: &[RowKeys],
+        holders: &[Holders],
+        upsert: Option<&Upsert>,
+        violated: impl Fn(&UniqueKey, usize) -> SqlError,
+    ) -> Verdict {
+        let is_arbiter: Vec<bool> =
+            self.keys.iter().map(|key| upsert.is_some_and(|of| of.arbiters.contains(&key.name))).collect();
+        let none = Hashes::with_capacity_and_hasher(hashes[0].len(), Prehashed::default());
+        let mut verdict = Verdict { taken: vec![none; self.keys.len()], ..Verdict::default() };
+        for row in 0..hashes[0].len() {
+            let conflict = |key: usize| {
+                let hash = hashes[key][row]?;
+                let is_own = self.seen[key].contains(&hash) || verdict.taken[key].contains(&hash);
+                if is_own {
+                    Some((key, None))
+                } else {
+                    holders.get(key)?.by_hash.get(&hash).map(|holder| (key, Some(*holder)))
+                }
+            };
+            let found = (0..self.keys.len()).filter_map(conflict).min_by_key(|(key, _)| !is_arbiter[*key]);
+            verdict.is_new.push(found.is_none());
+            match found {
+                None => verdict.taken.iter_mut().zip(hashes).for_each(|(taken, of)| taken.extend(of[row])),
+                Some((key, _)) if !is_arbiter[key] => {
+                    return Verdict { error: Some(violated(&self.keys[key], row)), ..verdict };
+                }
+                Some(_) if !upsert.is_some_and(Upsert::changes_rows) => {}
+                Some((_, None)) => return Verdict { error: Some(twice()), ..verdict },
+                Some((key, Some(holder))) => {
+                    verdict.offered.push(row as u32);
+                    verdict.held.push((key, holder));
+                }
+            }
+        }
+        verdict
+    }
+
+    /// Admits rows whose keys no stored row has.
+    fn admit_free(
+        &mut self,
+        table: &Table,
+        rows: &RecordBatch,
+        hashes: &[RowKeys],
+        upsert: Option<&Upsert>,
+        format: &Format,
+    ) -> Result<Admitted, SqlError> {
+        let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
+        verdict.error.map_or(Ok(()), Err)?;
+        self.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
+        let new = filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?;
+        Ok(Admitted { written: new.clone(), new, is_written: verdict.is_new })
+    }
+
+    /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
+    fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &Format) -> Result<(), SqlError> {
+        for (key, seen) in self.keys.iter().zip(&mut self.seen) {
+            let hashes = key.hashes(rows)?;
+            if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !seen.insert(hash))) {
+                return Err(key.violated(table, rows, row, format));
+            }
+        }
+        Ok(())
+    }
+
+    /// The hashes of rows, for each key.
+    fn hashes(&self, rows: &RecordBatch) -> Result<Vec<RowKeys>, SqlError> {
+        self.keys.iter().map(|key| key.hashes(rows)).collect()
+    }
+}
+
+impl ConstraintChecker {
+    pub(crate) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
+        Watch::new(
+            table,
+            &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog),
+            &self.gateway.base,
+        )
+    }
+
+    /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the
+    /// existing row, depending on ON CONFLICT.
+    pub(crate) async fn admit(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        upsert: Option<&Upsert>,
+    ) -> Result<Admitted, SqlError> {
+        // Many transactions make sure of the same row of a plain table by DO NOTHING. Locks would queue them all.
+        let looks_first = table.hypertable().is_none() && self.kept_snapshot.is_none();
+        let Some(skipping) = upsert.filter(|upsert| looks_first && !upsert.changes_rows()) else {
+            return self.admit_locked(watch, table, rows, upsert).await;
+        };
+        let (now, mut is_absent) = (self.now().await?, vec![true; rows.num_rows()]);
+        for key in watch.keys.iter().filter(|key| skipping.arbiters.contains(&key.name)) {
+            let hashes = key.hashes(rows)?;
+            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            for (is_absent, hash) in is_absent.iter_mut().zip(hashes) {
+                *is_absent &= hash.is_none_or(|hash| !there.by_hash.contains_key(&hash));
+            }
+        }
+        let absent = filter_record_batch(rows, &BooleanArray::from(is_absent.clone()))?;
+        let Admitted { new, written, is_written } = self.admit_locked(watch, table, &absent, upsert).await?;
+        let mut of_absent = is_written.into_iter();
+        let is_written = is_absent.into_iter().map(|is_absent| is_absent && of_absent.next() == Some(true)).collect();
+        Ok(Admitted { new, written, is_written })
+    }
+
+    /// Forgets the keys of `rows` that the statement has written, and that a trigger has deleted or changed since. All
+    /// earlier rows of the statement must have been sent.
+    pub(crate) async fn forget_deleted(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        for (key, seen) in watch.keys.iter().zip(&mut watch.seen) {
+            let mut hashes = key.hashes(rows)?;
+            hashes.iter_mut().for_each(|hash| *hash = hash.filter(|hash| seen.contains(hash)));
+            if hashes.iter().all(Option::is_none) {
+                continue;
+            }
+            self.writes.settle().await?;
+            let now = self.now().await?;
+            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            for hash in hashes.iter().flatten().filter(|hash| !there.by_hash.contains_key(*hash)) {
+                seen.remove(hash);
+            }
+        }
+        Ok(())
+    }
+
+    async fn admit_locked(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        upsert: Option<&Upsert>,
+    ) -> Result<Admitted, SqlError> {
+        let hashes = watch.hashes(rows)?;
+        if self.lock_keys(table, rows, &hashes).await? {
+            return watch.admit_free(table, rows, &hashes, upsert, &self.environment.format);
+        }
+        let mut admitted = Vec::new();
+        let mut parts = vec![(rows.clone(), hashes)];
+        while let Some((part, hashes)) = parts.pop().filter(|(part, _)| part.num_rows() > 0) {
+            if let Some(together) = self.admit_together(watch, table, &part, &hashes, upsert).await? {
+                admitted.push(together);
+                continue;
+            }
+            let half = part.num_rows() / 2;
+            for rows in [part.slice(half, part.num_rows() - half), part.slice(0, half)] {
+                let hashes = watch.hashes(&rows)?;
+                parts.push((rows, hashes));
+            }
+        }
+        Ok(Admitted {
+            new: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.new))?,
+            written: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.written))?,
+            is_written: admitted.into_iter().flat_map(|part| part.is_written).collect(),
+        })
+    }
+
+    /// Admits rows by one lookup. `None` if the fate of a row may depend on the update by an earlier one.
+    async fn admit_together(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        hashes: &[RowKeys],
+        upsert: Option<&Upsert>,
+    ) -> Result<Option<Admitted>, SqlError> {
+        let (now, format) = (self.now().await?, Arc::clone(&self.environment.format));
+        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.kept_snapshot.is_some());
+        let mut holders = Vec::new();
+        for (key, hashes) in watch.keys.iter().zip(hashes) {
+            let there = self.holders_of(&now, table, key, rows, hashes, needs_rows).await?;
+            if upsert.is_some() {
+                self.check_visible(&now, table, key, rows, &there).await?;
+            }
+            holders.push(there);
+        }
+        let verdict = watch.judge(hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
+        let mut updated = None;
+        if let Some(upsert) = upsert.filter(|_| !verdict.held.is_empty()) {
+            let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
+            if upsert.has_condition() {
+                // An open transaction may be changing the values that the condition reads.
+                self.lock_rows(table, &held, &now.snapshot).await?;
+            }
+            let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
+            let (chosen, gone, changed) = upsert.apply(self, &held, &offered).await?;
+            let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
+            if rows.num_rows() > 1 && (repeats || watch.hashes(&gone)? != watch.hashes(&changed)?) {
+                return Ok(None);
+            }
+            updated = Some((chosen, gone, changed));
+        }
+        verdict.error.map_or(Ok(()), Err)?;
+        watch.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
+        let is_new = BooleanArray::from(verdict.is_new.clone());
+        let new = filter_record_batch(rows, &is_new)?;
+        let Some((chosen, gone, changed)) = updated else {
+            return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
+        };
+        let (passed, gone, changed) = self.fire_before(table, gone, changed, &now.snapshot).await?;
+        let chosen: Vec<usize> = chosen
+            .values()
+            .set_indices()
+            .zip(passed.values())
+            .filter_map(|(row, passes)| passes.then_some(row))
+            .collect();
+        watch.remember(table, &changed, &format)?;
+        Box::pin(self.apply(table, gone, changed.clone(), &now.snapshot)).await?;
+        let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
+        order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
+        let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
+        let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
+        Ok(Some(Admitted { new, written, is_written }))
+    }
+
+    /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
+    async fn check_visible(
+        &self,
+        now: &Now,
+        table: &Arc<Table>,
+        key: &UniqueKey,
+        rows: &RecordBatch,
+        there: &Holders,
+    ) -> Result<(), SqlError> {
+        let Some(snapshot) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
+        let hashes = key.hashes(rows)?;
+        let then = self
+            .holders_of(
+                &self.at(StatementSnapshot { ts: snapshot, ..now.snapshot.clone() }),
+                table,
+                key,
+                rows,
+                &hashes,
+                true,
+            )
+            .await?;
+        let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
+        if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {
+            return Err(SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update"));
+        }
+        Ok(())
+    }
+
+    /// The existing rows that have one of these keys.
+    async fn holders_of(
+        &self,
+        now: &Now,
+        table: &Arc<Table>,
+        key: &UniqueKey,
+        rows: &RecordBatch,
+        hashes: &[Option<u128>],
+        needs_rows: bool,
+    ) -> Result<Holders, SqlError> {
+        let has_key: BooleanArray = hashes.iter().map(|hash| Some(hash.is_some())).collect();
+        let (mut found, mut by_hash) = (Vec::new(), HashMap::default());
+        if has_key.true_count() > 0 {
+            let columns = key.positions.iter().map(|position| filter(rows.column(*position), &has_key));
+            let mut values = columns.collect::<Result<Vec<_>, _>>()?;
+            // Comparisons never find a NULL, so all rows are read.
+            if key.nulls_equal && values.iter().any(|values| values.null_count() > 0) {
+                values.clear();
+            }
+            let is_narrow = key.is_plain && !needs_rows;
+            let (mut batches, mut wanted) =
+                (self.search(now, table, &key.positions, &values, is_narrow)?, None::<Hashes>);
+            // Scattered keys make the search return most of the table. Only their own rows are kept.
+            while let Some(batch) = batches.try_next().await? {
+                let there = if is_narrow { key.hashes_of_values(batch.columns())? } else { key.hashes(&batch)? };
+                let mut is_wanted = |hash: u128| {
+                    wanted.get_or_insert_with(|| hashes.iter().flatten().copied().collect()).remove(&hash)
+                        && by_hash.insert(hash, by_hash.len()).is_none()
+                };
+                let kept: BooleanArray = there.into_iter().map(|hash| Some(hash.is_some_and(&mut is_wanted))).collect();
+                if needs_rows {
+                    found.push(filter_record_batch(&batch, &kept)?);
+                }
+            }
+        }
+        Ok(Holders { rows: concat_batches(rows.schema_ref(), &found)?, by_hash })
+    }
+
+    /// Locks the keys that a change adds to the table or takes from it. Transactions that want to reuse a deleted key,
+    /// or to refer to it, then wait.
+    async fn lock_moving_keys(
+        &mut self,
+        watch: &Watch,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        let (mut going, mut coming) = (watch.hashes(gone)?, watch.hashes(come)?);
+        let old: Hashes = going.iter().flatten().flatten().copied().collect();
+        let kept: Hashes = coming.iter().flatten().flatten().copied().filter(|hash| old.contains(hash)).collect();
+        for hash in going.iter_mut().chain(&mut coming).flatten() {
+            hash.take_if(|hash| kept.contains(hash));
+        }
+        if table.hypertable().is_none() {
+            let referenced: Vec<RowKeys> =
+                going.iter().map(|of| of.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
+            going.extend(referenced);
+        }
+        self.lock_keys(table, gone, &going).await?;
+        self.lock_keys(table, come, &coming).await.map(drop)
+    }
+
+    /// Checks the keys of changed rows. Keys that are new to the table must be free once the old rows are deleted.
+    pub(crate) async fn check_keys_of_change(
+        &mut self,
+        watch: &Watch,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        let format = &Arc::clone(&self.environment.format);
+        self.lock_moving_keys(watch, table, gone, come).await?;
+        let mut now = None;
+        for key in &watch.keys {
+            let freed: Hashes = key.hashes(gone)?.into_iter().flatten().collect();
+            let mut hashes = key.hashes(come)?;
+            let mut own = Hashes::default();
+            for (row, hash) in hashes.iter_mut().enumerate() {
+                let Some(taken) = *hash else { continue };
+                if !own.insert(taken) {
+                    return Err(key.violated(table, come, row, format));
+                }
+                if freed.contains(&taken) {
+                    *hash = None;
+                }
+            }
+            if hashes.iter().all(Option::is_none) {
+                continue;
+            }
+            let now = match &mut now {
+                Some(now) => now,
+                none => none.insert(self.now().await?),
+            };
+            let there = self.holders_of(now, table, key, come, &hashes, false).await?;
+            let is_taken = |hash: &Option<u128>| hash.is_some_and(|hash| there.by_hash.contains_key(&hash));
+            if let Some(row) = hashes.iter().position(is_taken) {
+                return Err(key.violated(table, come, row, format));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! A unique key, compiled: its values and hashes for given rows, and the error of its violation.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::ExprSchemable;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::Column;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::key_hash::key_hashes;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNIQUE_VIOLATION};
+
+use crate::dml::copy_condition::loose_columns;
+use crate::dml::rows::check_immutable;
+
+/// The hash of each row's key; `None` for a row that the key does not cover.
+pub(super) type RowKeys = Vec<Option<u128>>;
+
+pub(super) struct UniqueKey {
+    pub name: String,
+    pub nulls_equal: bool,
+    /// Positions of the parts that are columns.
+    pub positions: Vec<usize>,
+    /// Whether those columns alone decide the hash.
+    pub is_plain: bool,
+    seed: u64,
+    parts: Vec<Part>,
+    condition: Option<Arc<dyn PhysicalExpr>>,
+}
+
+struct Part {
+    text: String,
+    sql_type: SqlType,
+    value: Arc<dyn PhysicalExpr>,
+}
+
+impl UniqueKey {
+    pub fn try_new(
+        table: &Table,
+        constraint: &Constraint,
+        key: &Key,
+        planning: &Planning,
+        state: &SessionState,
+    ) -> Result<Self, SqlError> {
+        let positions: Vec<usize> = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect();
+        let compiled = |text: &String| Part::of_expression(table, text, planning, state);
+        let parts = match key.parts.as_slice() {
+            [] => positions.iter().map(|position| Part::of_column(table, *position)).collect(),
+            texts => texts.iter().map(compiled).collect::<Result<_, _>>()?,
+        };
+        let condition = key.condition.as_ref().map(compiled).transpose()?;
+        if let Some(Part { sql_type, .. }) = condition.as_ref().filter(|of| of.sql_type != SqlType::Bool) {
+            return Err(SqlError::new(
+                DATATYPE_MISMATCH,
+                format!("argument of WHERE must be type boolean, not type {sql_type}"),
+            ));
+        }
+        Ok(Self {
+            name: constraint.name.clone(),
+            nulls_equal: key.nulls_equal,
+            positions,
+            is_plain: key.is_plain(),
+            seed: constraint.oid.into(),
+            parts,
+            condition: condition.map(|of| of.value),
+        })
+    }
+
+    /// The hashes of whole rows.
+    pub fn hashes(&self, rows: &RecordBatch) -> Result<RowKeys, SqlError> {
+        let Some(condition) = &self.condition else { return self.hashes_of_values(&self.values(rows)?) };
+        let holds = condition.evaluate(rows)?.into_array(rows.num_rows())?;
+        let covered: &BooleanArray = holds.as_boolean();
+        // The expressions may fail for the other rows.
+        let mut hashes =
+            self.hashes_of_values(&self.values(&arrow::compute::filter_record_batch(rows, covered)?)?)?.into_iter();
+        Ok(covered.iter().map(|is_covered| if is_covered? { hashes.next()? } else { None }).collect())
+    }
+
+    pub fn hashes_of_values(&self, values: &[ArrayRef]) -> Result<RowKeys, SqlError> {
+        let columns: Vec<_> = values.iter().cloned().zip(self.parts.iter().map(|part| &part.sql_type)).collect();
+        Ok(key_hashes(&columns, self.nulls_equal, self.seed)?)
+    }
+
+    pub fn violated(&self, table: &Table, rows: &RecordBatch, row: usize, format: &Format) -> SqlError {
+        let values = match self.values(&rows.slice(row, 1)) {
+            Ok(values) => values,
+            Err(error) => return error,
+        };
+        let parts = self.parts.iter().zip(&values).map(|(part, values)| (part.text.as_str(), &part.sql_type, values));
+        SqlError::new(UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{}\"", self.name))
+            .with_detail(format!("{} already exists.", key_text(parts, 0, format)))
+            .about(table, Some(&self.name))
+    }
+
+    fn values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        self.parts.iter().map(|part| Ok(part.value.evaluate(rows)?.into_array(rows.num_rows())?)).collect()
+    }
+}
+
+impl Part {
+    fn of_column(table: &Table, position: usize) -> Self {
+        let column = &table.schema.columns[position];
+        Self {
+            text: quote_identifier(&column.name),
+            sql_type: column.sql_type.clone(),
+            value: Arc::new(Column::new(&column.name, position)),
+        }
+    }
+
+    fn of_expression(table: &Table, text: &str, planning: &Planning, state: &SessionState) -> Result<Self, SqlError> {
+        let (columns, _) = loose_columns(table)?;
+        let value = planning.value(&parse_expression(text)?, &columns, |expr| {
+            check_immutable(&expr, "functions in index expression must be marked IMMUTABLE").map(|()| expr)
+        })?;
+        let sql_type = SqlType::of_field(&value.to_field(columns.as_ref())?.1)
+            .ok_or_else(|| SqlError::unsupported(format!("keys over the expression {text} are not supported")))?;
+        let value = state.create_physical_expr(planning.simplify_over(value, Arc::clone(&columns))?, &columns)?;
+        Ok(Self { text: text.to_owned(), sql_type, value })
+    }
+}
+
+/// The text of a key in error messages: `Key (a, b)=(1, x)`.
+pub(super) fn key_text<'a>(
+    parts: impl Iterator<Item = (&'a str, &'a SqlType, &'a ArrayRef)>,
+    row: usize,
+    format: &Format,
+) -> String {
+    let (names, values): (Vec<&str>, Vec<String>) = parts
+        .map(|(name, sql_type, values)| {
+            (name, to_text(sql_type, values, row, format).unwrap_or_else(|| "null".to_owned()))
+        })
+        .unzip();
+    format!("Key ({})=({})", names.join(", "), values.join(", "))
+}

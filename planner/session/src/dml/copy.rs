@@ -1,0 +1,109 @@
+//! COPY: copies rows from the client into a table, and rows of a query to the client.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::scalar::ScalarValue;
+use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{CopyIn, Outcome};
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
+use tokio_util::sync::CancellationToken;
+
+use super::copy_condition::CopyCondition;
+use super::rows::{RowMaker, positions, why_generated};
+use super::table_writer::TableWriter;
+use crate::query::PlannedQuery;
+use crate::routines::Write;
+use crate::session::Session;
+
+/// State of a COPY FROM STDIN between its batches.
+pub(crate) struct CopyState {
+    writer: TableWriter,
+    maker: RowMaker,
+}
+
+impl Session {
+    pub(crate) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        self.check_may_write("COPY FROM")?;
+        let options = self.copy_options(&copy.options)?;
+        let (snapshot, catalog) = self.snapshot_to_write(&copy.table, cancel).await?;
+        let table = catalog.target_of_rows(&copy.table)?;
+        self.check_unclaimed(&snapshot.view)?;
+        catalog.check_table(&table, Privileges::INSERT)?;
+        let mut given = positions(&table, &copy.columns)?;
+        given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
+        if given.len() < copy.columns.len() {
+            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, "generated columns cannot be used in COPY"));
+        }
+        let column = |position: &usize| {
+            let column = &table.schema.columns[*position];
+            (column.name.clone(), column.sql_type.clone())
+        };
+        let columns = given.iter().map(column).collect();
+        let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
+        let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
+        let condition = copy.condition.as_ref();
+        let condition = condition
+            .map(|condition| CopyCondition::try_new(condition, &table, &planning, &self.gateway.base))
+            .transpose()?;
+        let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?.with_condition(condition);
+        self.begin_write(&catalog, &table, Write::Copy).await?;
+        let maker = self.for_triggers(maker, TriggerEvent::Insert);
+        let name = table.name.clone();
+        let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
+        self.copy = Some(CopyState { writer, maker });
+        Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
+    }
+
+    /// The options, completed by the encoding of the data.
+    fn copy_options(&self, options: &CopyOptions) -> Result<CopyOptions, SqlError> {
+        let encoding = options.encoding.unwrap_or_else(|| self.client_encoding());
+        if options.format == CopyFormat::Binary && !encoding.is_utf8() {
+            let message = format!("COPY BINARY with encoding \"{}\" is not supported", encoding.name());
+            return Err(SqlError::unsupported(message).with_hint("Use ENCODING 'UTF8'."));
+        }
+        Ok(CopyOptions { encoding: Some(encoding), ..options.clone() })
+    }
+
+    /// Writes a batch of rows, which have the columns that the client announced.
+    pub async fn copy_batch(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
+        let mut copy = self.copy.take().ok_or_else(no_copy)?;
+        let rows = copy.maker.complete(batch.columns(), batch.num_rows());
+        if let Err(error) = async { self.send(&mut copy.writer, rows?).await }.await {
+            return self.undo_firing().await.and(Err(error));
+        }
+        self.copy = Some(copy);
+        Ok(())
+    }
+
+    /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
+    pub async fn copy_finish(&mut self) -> Result<u64, SqlError> {
+        let copy = self.copy.take().ok_or_else(no_copy)?;
+        let finished = self.finish(copy.writer).await;
+        self.end_statement(finished).await
+    }
+
+    /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
+    pub async fn copy_abort(&mut self, reason: &str) -> SqlError {
+        // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
+        self.copy = None;
+        SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
+    }
+
+    pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        let options = self.copy_options(&copy.options)?;
+        let none: &[ScalarValue] = &[];
+        let PlannedQuery { columns, plan, .. } = self.plan_query(&copy.query, none, cancel).await?;
+        let rows = self.start_plan(plan, None, cancel).await?;
+        Ok(Outcome::CopyOut { options, columns, rows })
+    }
+}
+
+fn no_copy() -> SqlError {
+    SqlError::new(PROTOCOL_VIOLATION, "no COPY is in progress")
+}

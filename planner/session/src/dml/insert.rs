@@ -1,0 +1,312 @@
+//! INSERT: writes rows of VALUES or of a query, within the open transaction or one of the statement's own.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use futures::TryStreamExt;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::parameters::with_places;
+use meridian_planner_logical::plan::{Planning, bind, one_row, parameter_types};
+use meridian_planner_syntax::statement::{ConflictTarget, Insert, InsertSource};
+use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
+use tokio_util::sync::CancellationToken;
+
+use super::constraint_checker::{Upsert, learn_types};
+use super::returning::Written;
+use super::rows::{RowMaker, assign, positions, read_by, why_generated};
+use super::table_writer::TableWriter;
+use super::values::calls_code;
+use crate::dispatch::{Described, learn_all};
+use crate::query::{check_parameters, types_of};
+use crate::routines::Write;
+use crate::session::Session;
+use crate::stream::check;
+
+/// Number of rows of a VALUES list that are sent in one batch.
+const BATCH_ROWS: usize = 65_536;
+
+impl Session {
+    pub(crate) async fn insert(
+        &mut self,
+        insert: &Arc<Insert>,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let mut writer = self.writer_for(insert, parameters, cancel).await?;
+        self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
+        match &insert.source {
+            InsertSource::Query(query) => {
+                Box::pin(self.insert_query(&mut writer, insert, query, &[], parameters)).await?
+            }
+            InsertSource::Values(values) => {
+                let given = given_by_values(&writer.table, insert, values)?;
+                let maker = RowMaker::new(
+                    Arc::clone(&writer.table),
+                    given,
+                    &self.planning(&writer.catalog),
+                    &self.gateway.base,
+                )?;
+                let (maker, calls_code) =
+                    (self.for_triggers(maker, TriggerEvent::Insert), calls_code(&writer.catalog, values));
+                if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &writer.table, parameters) {
+                    return Box::pin(self.begin_run(insert, values, writer, maker, parameters)).await;
+                }
+                for start in (0..values.rows).step_by(BATCH_ROWS) {
+                    check(cancel)?;
+                    let loan = if calls_code { self.lend(None) } else { None };
+                    let batch = self
+                        .rows_of_values(&writer, &maker, values, start..values.rows.min(start + BATCH_ROWS), parameters)
+                        .await;
+                    self.take_back(loan).await;
+                    self.send(&mut writer, batch?).await?;
+                }
+            }
+        }
+        let outcome = self.inserted(&mut writer, insert, parameters).await?;
+        check(cancel)?;
+        // Not cancelled from here on, since the outcome would be unknown.
+        self.finish(writer).await?;
+        Ok(outcome)
+    }
+
+    pub(crate) async fn writer_for(
+        &mut self,
+        insert: &Insert,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<TableWriter, SqlError> {
+        self.check_may_write("INSERT")?;
+        let (snapshot, catalog) = self.snapshot_to_write(&insert.table, cancel).await?;
+        let table = catalog.target_of_rows(&insert.table)?;
+        self.check_unclaimed(&snapshot.view)?;
+        catalog.check_table(&table, privileges(insert))?;
+        let upsert = insert.conflict.as_ref().map(|of| Upsert::new(of, &table, self, &catalog, parameters));
+        let mut writer = TableWriter::new(table, snapshot, upsert.transpose()?, &catalog, cancel);
+        if let Some(open) = &mut self.transaction {
+            open.inserts_mut().was_guarded = writer.is_guarded();
+        }
+        writer.returned = insert.returning.is_some().then(Vec::new);
+        Ok(writer)
+    }
+
+    /// The answer for the rows that the writer has taken since the last one.
+    pub(crate) async fn inserted(
+        &self,
+        writer: &mut TableWriter,
+        insert: &Insert,
+        parameters: &[ScalarValue],
+    ) -> Result<Outcome, SqlError> {
+        let rows = std::mem::take(&mut writer.rows);
+        let (Some(returning), Some(written)) = (&insert.returning, &mut writer.returned) else {
+            return Ok(Outcome::Done { tag: format!("INSERT 0 {rows}") });
+        };
+        let rows = concat_batches(&writer.table.schema.arrow(), &std::mem::take(written))?;
+        let written = Written { table: &writer.table, rows, catalog: &writer.catalog };
+        Box::pin(self.returned(returning, written, parameters, "INSERT 0", &writer.cancel)).await
+    }
+
+    /// Inserts the rows of a query. `defaults` marks the listed columns that the query leaves out, as MERGE can.
+    pub(crate) async fn insert_query(
+        &mut self,
+        writer: &mut TableWriter,
+        insert: &Insert,
+        query: &ast::Query,
+        defaults: &[bool],
+        parameters: &[ScalarValue],
+    ) -> Result<(), SqlError> {
+        let (plan, maker) = {
+            let planning = self.planning(&writer.catalog).with_parameters(parameters);
+            let plan = planning.query(query, &types_of(parameters))?;
+            check_parameters(&plan, parameters)?;
+            let plan = bind(plan, parameters)?;
+            let given = given_by_query(&writer.table, insert, &plan, defaults)?;
+            let plan = assigned(plan, &writer.table, &given, &planning.environment().format)?;
+            let plan = planning.optimize(planning.analyze(plan)?)?;
+            (plan, RowMaker::new(Arc::clone(&writer.table), given, &planning, &self.gateway.base)?)
+        };
+        let plan = self.physical(&plan, &writer.cancel).await?;
+        let maker = self.for_triggers(maker, TriggerEvent::Insert);
+        let mut rows = self.start_plan(plan, None, &writer.cancel).await?;
+        while let Some(batch) = rows.try_next().await? {
+            self.send(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
+        }
+        Ok(())
+    }
+
+    /// Describes an INSERT. A parameter that is a column's whole value has the column's type.
+    pub(crate) fn describe_insert(
+        &self,
+        catalog: &StatementCatalog,
+        insert: &Insert,
+        defaults: &[bool],
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let (table, planning, mut known) = (catalog.target(&insert.table)?, self.planning(catalog), known.to_vec());
+        match &insert.source {
+            InsertSource::Values(values) => learn_of_values(&planning, &table, insert, values, &mut known)?,
+            InsertSource::Query(query) => {
+                known = with_places(query, &known);
+                let plan = planning.query(query, &known)?;
+                learn_of_projection(&plan, &table, &given_by_query(&table, insert, &plan, defaults)?, &mut known);
+                let found = planning.parameter_types(&plan, &known)?;
+                learn_all(&mut known, found);
+            }
+        }
+        if let Some(conflict) = &insert.conflict {
+            learn_types(conflict, &table, self, catalog, &mut known)?;
+        }
+        let written = Written { table: &table, rows: RecordBatch::new_empty(table.schema.arrow()), catalog };
+        self.describe_returning(insert.returning.as_ref(), written, known)
+    }
+}
+
+pub(crate) fn privileges(insert: &Insert) -> Privileges {
+    let conflict = insert.conflict.as_ref();
+    let updates = conflict.is_some_and(|conflict| conflict.update.is_some());
+    // The key of the conflict is read, and so are the returned columns.
+    let reads = insert.returning.is_some() || conflict.is_some_and(|conflict| conflict.target != ConflictTarget::Any);
+    let when = |holds, privileges| if holds { privileges } else { Privileges::NONE };
+    Privileges::INSERT.with(when(updates, Privileges::UPDATE)).with(when(reads, Privileges::SELECT))
+}
+
+/// Positions of the columns that VALUES provides.
+pub(crate) fn given_by_values(table: &Table, insert: &Insert, values: &Values) -> Result<Vec<usize>, SqlError> {
+    given(table, insert, values.width, |index| {
+        (0..values.rows).all(|row| matches!(values.cell(row, index), Cell::Default))
+    })
+}
+
+fn given_by_query(
+    table: &Table,
+    insert: &Insert,
+    plan: &LogicalPlan,
+    defaults: &[bool],
+) -> Result<Vec<usize>, SqlError> {
+    let is_default = |index: usize| defaults.get(index) == Some(&true);
+    let listed = given(table, insert, defaults.len().max(plan.schema().fields().len()), is_default)?;
+    Ok(listed.into_iter().enumerate().filter(|(index, _)| !is_default(*index)).map(|(_, position)| position).collect())
+}
+
+/// Positions of the columns for a list of `width` values. Generated columns take only DEFAULT.
+fn given(
+    table: &Table,
+    insert: &Insert,
+    width: usize,
+    is_default: impl Fn(usize) -> bool,
+) -> Result<Vec<usize>, SqlError> {
+    let mut given = positions(table, &insert.columns)?;
+    if width > given.len() {
+        return Err(SqlError::new(SYNTAX_ERROR, "INSERT has more expressions than target columns"));
+    }
+    if width < insert.columns.len() {
+        return Err(SqlError::new(SYNTAX_ERROR, "INSERT has more target columns than expressions"));
+    }
+    given.truncate(width);
+    for (index, position) in given.iter().enumerate() {
+        let column = &table.schema.columns[*position];
+        if let Some(detail) = why_generated(table, column, insert.overrides).filter(|_| !is_default(index)) {
+            let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
+            return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
+        }
+    }
+    Ok(given)
+}
+
+fn learn_of_values(
+    planning: &Planning,
+    table: &Table,
+    insert: &Insert,
+    values: &Values,
+    known: &mut Vec<Option<SqlType>>,
+) -> Result<(), SqlError> {
+    let mut others = Vec::new();
+    for (index, position) in given_by_values(table, insert, values)?.into_iter().enumerate() {
+        let sql_type = &table.schema.columns[position].sql_type;
+        for row in 0..values.rows {
+            match values.cell(row, index) {
+                Cell::Parameter(number) if values.is_plain(row, index, sql_type) => learn(known, *number, sql_type),
+                Cell::Parameter(_) | Cell::Expression(_) => others.extend(values.expression(row, index)?),
+                _ => {}
+            }
+        }
+    }
+    for expr in others {
+        let plan = one_row(vec![planning.expression(&expr, &DFSchema::empty(), known)?])?;
+        let found = parameter_types(&plan, known)?;
+        learn_all(known, found);
+    }
+    Ok(())
+}
+
+fn learn_of_projection(plan: &LogicalPlan, table: &Table, given: &[usize], known: &mut Vec<Option<SqlType>>) {
+    let LogicalPlan::Projection(projection) = plan else { return };
+    for (position, expr) in given.iter().zip(&projection.expr) {
+        if let Expr::Placeholder(placeholder) = expr.clone().unalias()
+            && placeholder.field.is_none()
+            && let Some(number @ 1..) = placeholder.id.strip_prefix('$').and_then(|id| id.parse().ok())
+        {
+            learn(known, number, &table.schema.columns[*position].sql_type);
+        }
+    }
+}
+
+pub(crate) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
+    if known.len() < number {
+        known.resize(number, None);
+    }
+    known[number - 1].get_or_insert_with(|| sql_type.clone());
+}
+
+/// Converts a query's columns to the types of the table's columns.
+pub(crate) fn assigned(
+    plan: LogicalPlan,
+    table: &Table,
+    given: &[usize],
+    format: &Arc<Format>,
+) -> Result<LogicalPlan, SqlError> {
+    let literals = literals(&plan, given.len());
+    let schema = Arc::clone(plan.schema());
+    let mut exprs = Vec::with_capacity(given.len());
+    for (index, (position, column)) in given.iter().zip(schema.columns()).enumerate() {
+        let target = &table.schema.columns[*position];
+        let expr = literals[index].clone().unwrap_or(Expr::Column(column));
+        let expr = assign(read_by(expr, target), &schema, &target.name, &target.sql_type, format)?;
+        exprs.push(expr.alias(format!("c{index}")));
+    }
+    Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
+}
+
+/// The untyped literals in a select list, by position.
+pub(crate) fn literals(plan: &LogicalPlan, width: usize) -> Vec<Option<Expr>> {
+    (0..width).map(|position| literal_at(plan, position)).collect()
+}
+
+/// ORDER BY, LIMIT and functions that return sets put operators above the select list.
+fn literal_at(plan: &LogicalPlan, position: usize) -> Option<Expr> {
+    match plan {
+        LogicalPlan::Projection(projection) => match projection.expr.get(position)?.clone().unalias() {
+            literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
+            Expr::Column(column) => {
+                literal_at(&projection.input, projection.input.schema().maybe_index_of_column(&column)?)
+            }
+            _ => None,
+        },
+        LogicalPlan::Limit(limit) => literal_at(&limit.input, position),
+        LogicalPlan::Sort(sort) => literal_at(&sort.input, position),
+        LogicalPlan::Unnest(unnest) => literal_at(&unnest.input, *unnest.dependency_indices.get(position)?),
+        _ => None,
+    }
+}

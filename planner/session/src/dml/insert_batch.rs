@@ -1,0 +1,122 @@
+//! Executions of one prepared INSERT that have arrived together, run as one statement. Their keys then share one
+//! request for locks and one lookup. If a row is refused, everything is undone, and the caller finds the place of the
+//! error with fewer executions.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::panics::caught;
+use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
+use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
+use tokio_util::sync::CancellationToken;
+
+use super::insert::given_by_values;
+use super::rows::RowMaker;
+use super::table_writer::TableWriter;
+use super::values::calls_code;
+use crate::session::{Prepared, Session};
+
+/// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
+const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
+
+impl Session {
+    /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
+    pub fn takes_batches(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
+    }
+
+    /// Executes a statement once for each set of values in `parameters`. Returns the number of rows that each
+    /// execution has written; `None` if nothing was done.
+    pub async fn execute_batch(
+        &mut self,
+        prepared: &Prepared,
+        parameters: &[ScalarValue],
+        cancel: CancellationToken,
+    ) -> Result<Option<Vec<usize>>, SqlError> {
+        let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
+        self.end_run(false).await?;
+        if !self.keeps_snapshot() {
+            self.named = NamedTables::default();
+        }
+        let mark = self.open_mut()?.mark();
+        match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
+            Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => self.go_back(mark).await.map(|()| None),
+            result => result,
+        }
+    }
+
+    /// `width` is the number of parameters of one execution.
+    async fn insert_batch(
+        &mut self,
+        insert: &Insert,
+        values: &Values,
+        parameters: &[ScalarValue],
+        width: usize,
+        cancel: &CancellationToken,
+    ) -> Result<Option<Vec<usize>>, SqlError> {
+        let mut writer = self.writer_for(insert, &[], cancel).await?;
+        // Within one statement a row may refer to a later row.
+        if !writer.is_guarded()
+            || writer.needs_own_rows()
+            || writer.catalog.has_triggers(writer.table.id)
+            || calls_code(&writer.catalog, values)
+        {
+            return Ok(None);
+        }
+        let given = given_by_values(&writer.table, insert, values)?;
+        let maker =
+            RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog), &self.gateway.base)?;
+        let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
+        self.hold(&mut writer, rows).await?;
+        let counts = writer
+            .is_written
+            .chunks(values.rows)
+            .map(|rows| rows.iter().filter(|is_written| **is_written).count())
+            .collect();
+        self.finish(writer).await?;
+        Ok(Some(counts))
+    }
+
+    async fn rows_of_batch(
+        &self,
+        writer: &TableWriter,
+        maker: &RowMaker,
+        values: &Values,
+        parameters: &[ScalarValue],
+        width: usize,
+    ) -> Result<RecordBatch, SqlError> {
+        let is_plain = maker.given.iter().enumerate().all(|(index, position)| {
+            (0..values.rows).all(|row| values.is_plain(row, index, &writer.table.schema.columns[*position].sql_type))
+        });
+        if is_plain {
+            let all = values.repeated(parameters.len() / width, width);
+            return self.rows_of_values(writer, maker, &all, 0..all.rows, parameters).await;
+        }
+        let mut batches = Vec::new();
+        for parameters in parameters.chunks(width) {
+            batches.push(self.rows_of_values(writer, maker, values, 0..values.rows, parameters).await?);
+        }
+        Ok(concat_batches(&writer.table.schema.arrow(), &batches)?)
+    }
+}
+
+impl Prepared {
+    pub fn is_batchable(&self) -> bool {
+        batchable(self).is_some()
+    }
+}
+
+/// An INSERT that reads no table and returns no rows, and whose executions differ only in their VALUES.
+fn batchable(prepared: &Prepared) -> Option<(&Insert, &Values)> {
+    let Statement::Insert(insert) = &prepared.statement else { return None };
+    let InsertSource::Values(values) = &insert.source else { return None };
+    let update = insert.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
+    let is_alike = update.is_none_or(|update| !update.has_query() && !update.has_parameters());
+    (is_alike && !values.has_query && insert.returning.is_none() && !prepared.parameters.is_empty())
+        .then_some((insert, values))
+}

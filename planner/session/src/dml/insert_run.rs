@@ -1,0 +1,233 @@
+//! Consecutive INSERTs of a transaction into one table, as drivers send their batches. They share one plan and one
+//! snapshot, and their rows travel together.
+//!
+//! Each statement is checked against all constraints before it is answered. No statement waits for a disk: the rows
+//! are sent before the next other statement, and COMMIT waits for all of them (R11).
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::CatalogView;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
+use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::returning::Returning;
+use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
+use tokio_util::sync::CancellationToken;
+
+use super::bound_rows::{BadParameter, Bound, BoundRows};
+use super::insert::given_by_values;
+use super::rows::RowMaker;
+use super::table_writer::TableWriter;
+use super::values::calls_code;
+use crate::session::{Prepared, Session};
+use crate::statement_snapshot::meta_deadline;
+use crate::transaction::open::{Extent, OpenTransaction};
+
+/// Memory of held rows at which they are sent. Each session may hold this much.
+const HELD_BYTES_MAX: usize = 2 << 20;
+/// Most rows of a statement in a run. A longer one is a batch by itself.
+const STATEMENT_ROWS_MAX: usize = 4096;
+
+pub(crate) struct InsertRun {
+    first: Arc<Insert>,
+    writer: TableWriter,
+    maker: RowMaker,
+    format: Format,
+    /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
+    bound: Option<BoundRows>,
+    held_bytes: usize,
+}
+
+/// What a transaction knows of its latest INSERTs.
+#[derive(Default)]
+pub(crate) struct Inserts {
+    /// Rows of consecutive INSERTs that are not sent yet.
+    pub run: Option<Box<InsertRun>>,
+    /// Whether the last statement was an INSERT.
+    pub has_inserted: bool,
+    /// Whether the rows of the last INSERT were checked against other rows.
+    pub was_guarded: bool,
+}
+
+impl Session {
+    /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
+    pub(crate) fn may_begin_run(&mut self, insert: &Insert, table: &Table, parameters: &[ScalarValue]) -> bool {
+        let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
+        let Some(open) = self.transaction.as_mut().filter(is_free) else {
+            return false;
+        };
+        let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
+        // Defaults are planned once for the run.
+        let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
+        (follows || !parameters.is_empty())
+            && values_for_run(insert).is_some()
+            && !defaults.any(|text| text.to_ascii_lowercase().contains("statement_timestamp"))
+    }
+
+    pub(crate) async fn begin_run(
+        &mut self,
+        insert: &Arc<Insert>,
+        values: &Values,
+        mut writer: TableWriter,
+        maker: RowMaker,
+        parameters: &[ScalarValue],
+    ) -> Result<Outcome, SqlError> {
+        let batch = self.rows_of_values(&writer, &maker, values, 0..values.rows, parameters).await?;
+        let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
+        let announced = checker.announce(&writer.table, &batch).await;
+        self.give_back(checker);
+        announced?;
+        // The lock may have waited for a schema change. Only this statement could still be repeated.
+        let (.., view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
+        if view.stored_table(writer.table.id).is_none_or(|now| now.schema.version != writer.table.schema.version) {
+            return Err(Refusal::Conflict(format!("table \"{}\" was changed", writer.table.name)).into());
+        }
+        let held_bytes = batch.get_array_memory_size();
+        self.hold(&mut writer, batch).await?;
+        let outcome = self.inserted(&mut writer, insert, parameters).await?;
+        let is_free = maker.refuses_only_nulls()
+            && !writer.is_guarded()
+            && writer.returned.is_none()
+            && writer.table.generated.is_empty();
+        let bound = is_free.then(BoundRows::default);
+        let run = InsertRun { first: Arc::clone(insert), writer, maker, format: self.format(), bound, held_bytes };
+        self.open_mut()?.inserts_mut().run = Some(Box::new(run));
+        Ok(outcome)
+    }
+
+    /// Adds a statement to the run if it belongs there. Any other statement ends the run, so that it sees the rows.
+    pub(crate) async fn continue_run(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<Outcome>, SqlError> {
+        let Some(open) = &mut self.transaction else { return Ok(None) };
+        match statement {
+            Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
+            Statement::Insert(insert) => {
+                if let Some(values) = values_for_run(insert)
+                    && let Some(mut run) = open
+                        .inserts_mut()
+                        .run
+                        .take_if(|run| run.fits(insert, values, &self.gateway.cluster.catalog.current()))
+                {
+                    let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
+                    self.open_mut()?.inserts_mut().run = Some(run);
+                    return Ok(Some(outcome));
+                }
+            }
+            _ => open.inserts_mut().has_inserted = false,
+        }
+        if open.inserts().run.is_some() {
+            Box::pin(self.end_run(false)).await?;
+        }
+        Ok(None)
+    }
+
+    /// Whether [`Self::insert_bound`] is worth a try.
+    pub fn takes_bound_rows(&self) -> bool {
+        let run = self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref());
+        run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX)
+    }
+
+    /// Executes the prepared statement of this name, or else `unnamed`, if it only adds its parameters to the run as
+    /// one row. Returns false if nothing was done.
+    pub fn insert_bound(
+        &mut self,
+        name: &str,
+        unnamed: Option<&Prepared>,
+        bound: &Bound<'_>,
+    ) -> Result<bool, BadParameter> {
+        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name).map(|(prepared, _)| prepared) };
+        if let Some(Prepared { statement: Statement::Insert(insert), parameters, .. }) = prepared
+            && parameters.len() == bound.values.len()
+            && let Some(values) = values_for_run(insert)
+            && let Some(run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.as_deref_mut())
+            && run.fits(insert, values, &self.gateway.cluster.catalog.current())
+            && let Some(rows) = &mut run.bound
+        {
+            rows.select(insert, values, parameters, bound.oids, &run.maker);
+            run.held_bytes += bound
+                .values
+                .iter()
+                .map(|value| size_of::<u64>() + value.as_ref().map_or(0, |bytes| bytes.len()))
+                .sum::<usize>();
+            return rows.push(bound, &run.maker, &run.format);
+        }
+        Ok(false)
+    }
+
+    async fn add_to_run(
+        &mut self,
+        run: &mut InsertRun,
+        insert: &Insert,
+        values: &Values,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if run.held_bytes >= HELD_BYTES_MAX {
+            run.gather()?;
+            Box::pin(self.send_held(&mut run.writer, false)).await?;
+            run.held_bytes = 0;
+        }
+        if !run.writer.table.generated.is_empty() {
+            given_by_values(&run.writer.table, insert, values)?;
+        }
+        run.gather()?;
+        run.writer.cancel = cancel.clone();
+        let batch = self.rows_of_values(&run.writer, &run.maker, values, 0..values.rows, parameters).await?;
+        run.held_bytes += batch.get_array_memory_size();
+        self.hold(&mut run.writer, batch).await?;
+        self.inserted(&mut run.writer, insert, parameters).await
+    }
+
+    /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.
+    pub(crate) async fn end_run(&mut self, is_last: bool) -> Result<(), SqlError> {
+        let Some(mut run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.take()) else {
+            return Ok(());
+        };
+        run.gather()?;
+        self.send_held(&mut run.writer, is_last).await?;
+        self.finish(run.writer).await.map(drop)
+    }
+}
+
+impl InsertRun {
+    fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
+        if calls_code(&self.writer.catalog, values) {
+            return false;
+        }
+        let shape =
+            |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
+        let is_alike = || {
+            insert.table == self.first.table
+                && insert.columns == self.first.columns
+                && values.width == self.maker.given.len()
+                && shape(insert) == shape(&self.first)
+        };
+        (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
+    }
+
+    /// Turns the bound rows into a held batch.
+    fn gather(&mut self) -> Result<(), SqlError> {
+        let columns = self.bound.as_mut().map(BoundRows::take).unwrap_or_default();
+        if let Some(first) = columns.first() {
+            self.writer.held.push(self.maker.complete(&columns, first.len())?);
+        }
+        Ok(())
+    }
+}
+
+/// The VALUES of an INSERT that reads no rows. Others would miss the held ones.
+fn values_for_run(insert: &Insert) -> Option<&Values> {
+    let InsertSource::Values(values) = &insert.source else { return None };
+    let reads = values.has_query
+        || insert.returning.as_ref().is_some_and(Returning::has_query)
+        || insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
+    (!reads && values.rows <= STATEMENT_ROWS_MAX).then_some(values)
+}

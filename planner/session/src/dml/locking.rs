@@ -1,0 +1,159 @@
+//! SELECT ... FOR UPDATE. Rows are read, and then locked as they were read. If another transaction has changed them
+//! meanwhile, the query starts again.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
+use arrow::compute::take_record_batch;
+use arrow::datatypes::Int64Type;
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::LockWait;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
+use meridian_planner_syntax::statements::locking::{LockingQuery, RowWait};
+use meridian_proto::catalog::Table;
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{
+    INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
+    SERIALIZATION_FAILURE,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::constraint_checker::ConstraintChecker;
+use super::table_writer::commit_own;
+use super::update_delete::whole_rows;
+use crate::query::PlannedQuery;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::{collect, ready_within, start};
+
+/// The rows of a query, each followed by the rows of the tables to lock.
+struct Candidates {
+    rows: RecordBatch,
+    /// Number of the client's columns.
+    width: usize,
+    tables: Vec<Arc<Table>>,
+    snapshot: StatementSnapshot,
+}
+
+impl Session {
+    pub(crate) async fn select_locked(
+        &mut self,
+        query: &LockingQuery,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("SELECT FOR UPDATE")?;
+        let snapshot = self.snapshot_to_lock_rows(query, cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let mut locked = Vec::new();
+        for target in &query.targets {
+            let table = catalog.target(&target.name)?;
+            catalog.check_table(&table, Privileges::UPDATE)?;
+            // The transaction has locked such a table as a whole.
+            if !has_hidden(&table) {
+                locked.push((target, table));
+            }
+        }
+        let PlannedQuery { mut columns, plan, .. } =
+            self.plan_by(&catalog, self.environment(), &query.rows(&locked), parameters, cancel).await?;
+        let tables: Vec<Arc<Table>> = locked.into_iter().map(|(_, table)| table).collect();
+        let width = columns.len() - tables.iter().map(|table| table.schema.columns.len()).sum::<usize>();
+        let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
+        let schema = plan.schema();
+        let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
+        let candidates = Candidates { rows, width, tables, snapshot };
+        let skips_changed = !self.keeps_snapshot();
+        let mut checker = self.checker(None, &catalog, candidates.snapshot.command, cancel);
+        checker.is_shared = query.is_shared;
+        if query.wait != RowWait::Wait {
+            checker.wait = LockWait::No;
+        }
+        let kept = match query.wait {
+            RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
+            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
+        };
+        commit_own(self.give_back(checker)).await?;
+        let rows = kept?.project(&(0..width).collect::<Vec<_>>())?;
+        columns.truncate(width);
+        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
+    }
+
+    /// OFFSET and LIMIT of SKIP LOCKED.
+    async fn window(
+        &self,
+        query: &LockingQuery,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<(usize, usize), SqlError> {
+        let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
+        let PlannedQuery { plan, .. } = self.plan_by(catalog, self.environment(), window, parameters, cancel).await?;
+        let row = self.all_rows(plan, cancel).await?;
+        let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
+            let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
+            value
+                .map_or(Ok(default), usize::try_from)
+                .map_err(|_| SqlError::new(sqlstate, format!("{what} must not be negative")))
+        };
+        Ok((
+            number(0, 0, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?,
+            number(1, usize::MAX, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?,
+        ))
+    }
+}
+
+impl Candidates {
+    async fn lock_all(&self, checker: &mut ConstraintChecker) -> Result<RecordBatch, SqlError> {
+        match self.lock(checker, &self.rows).await? {
+            None => Ok(self.rows.clone()),
+            Some(table) => Err(SqlError::new(
+                LOCK_NOT_AVAILABLE,
+                format!("could not obtain lock on row in relation \"{}\"", table.name),
+            )),
+        }
+    }
+
+    /// Locks the first rows that no other transaction has locked.
+    async fn lock_free(
+        &self,
+        checker: &mut ConstraintChecker,
+        offset: usize,
+        limit: usize,
+        skips_changed: bool,
+    ) -> Result<RecordBatch, SqlError> {
+        let mut kept = Vec::new();
+        for row in 0..self.rows.num_rows() {
+            if kept.len() >= offset.saturating_add(limit) {
+                break;
+            }
+            match self.lock(checker, &self.rows.slice(row, 1)).await {
+                Ok(None) => kept.push(row as u64),
+                Ok(Some(_)) => {}
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && skips_changed => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(take_record_batch(&self.rows, &UInt64Array::from_iter_values(kept.into_iter().skip(offset)))?)
+    }
+
+    /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
+    async fn lock(&self, checker: &mut ConstraintChecker, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
+        let mut rest = &rows.columns()[self.width..];
+        for table in &self.tables {
+            let (own, behind) = rest.split_at(table.schema.columns.len());
+            rest = behind;
+            if own.iter().zip(&table.schema.columns).any(|(values, column)| column.not_null && values.null_count() > 0)
+            {
+                return Err(SqlError::unsupported(
+                    "FOR UPDATE cannot be applied to the nullable side of an outer join",
+                ));
+            }
+            if !checker.lock_rows(table, &whole_rows(table, own.to_vec(), rows.num_rows())?, &self.snapshot).await? {
+                return Ok(Some(table));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,114 @@
+//! MERGE. All WHEN clauses read the same snapshot. Then rows are deleted, updated and inserted, in this order.
+
+use std::collections::HashSet;
+
+use arrow::compute::{concat_batches, filter_record_batch};
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::InsertSource;
+use meridian_planner_syntax::statements::writes::Merge;
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
+use tokio_util::sync::CancellationToken;
+
+use super::update_delete::hashes_of_rows;
+use crate::dispatch::{Described, learn_all, or_texts};
+use crate::routines::Write;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+
+impl Session {
+    pub(crate) async fn merge(
+        &mut self,
+        merge: &Merge,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let is_outermost = self.begin_parts()?;
+        let outcome = self.merge_clauses(merge, parameters, cancel).await;
+        self.end_parts(is_outermost, outcome, cancel).await
+    }
+
+    async fn merge_clauses(
+        &mut self,
+        merge: &Merge,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("MERGE")?;
+        let (snapshot, _) = self.snapshot_to_write(&merge.table, cancel).await?;
+        let mut count = self.merge_matched(merge, &snapshot, parameters, cancel).await?;
+        for (insert, defaults) in &merge.unmatched {
+            let InsertSource::Query(query) = &insert.source else { continue };
+            let mut writer = self.writer_for(insert, parameters, cancel).await?;
+            writer.catalog = self.statement_catalog(&snapshot);
+            self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
+            self.insert_query(&mut writer, insert, query, defaults, parameters).await?;
+            count += self.finish(writer).await?;
+        }
+        Ok(Outcome::Done { tag: format!("MERGE {count}") })
+    }
+
+    async fn merge_matched(
+        &mut self,
+        merge: &Merge,
+        snapshot: &StatementSnapshot,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<u64, SqlError> {
+        let catalog = self.statement_catalog(snapshot);
+        let snapshot = &mut snapshot.clone();
+        let table = catalog.target(&merge.table)?;
+        let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
+        for change in &merge.matched {
+            let mut search = self.search(change, &catalog, parameters, cancel).await?;
+            let changed = search.next_portion(usize::MAX).await?;
+            // Equal rows match alike. So a hash in two clauses is a row in both.
+            let hashes = hashes_of_rows(&table, &changed.gone)?;
+            if search.has_repeated || hashes.iter().any(|hash| affected.contains(hash)) {
+                return Err(SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+                    .with_hint("Ensure that not more than one source row matches any one target row."));
+            }
+            affected.extend(hashes);
+            let changed = self.before_change(&table, changed, snapshot).await?;
+            if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
+        }
+        let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
+        for parts in [deleted, updated] {
+            let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
+            let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            count += gone.num_rows() as u64;
+            // The deletions may have cascaded to rows that are to be updated.
+            if let Some(replaced) = self.open_mut()?.replaced().filter(|_| come.num_rows() > 0) {
+                let kept = replaced.untouched(&table, &gone)?;
+                (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
+            }
+            let mut checker = self.checker(None, &catalog, command, cancel);
+            let applied = checker.apply(&table, gone, come, snapshot).await;
+            command = checker.command;
+            self.give_back(checker);
+            applied?;
+        }
+        Ok(count)
+    }
+
+    pub(crate) fn describe_merge(
+        &self,
+        catalog: &StatementCatalog,
+        merge: &Merge,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let mut known = known.to_vec();
+        for change in &merge.matched {
+            let (found, _) = self.describe_change(catalog, change, &known)?;
+            learn_all(&mut known, found);
+        }
+        for (insert, defaults) in &merge.unmatched {
+            let (found, _) = self.describe_insert(catalog, insert, defaults, &known)?;
+            learn_all(&mut known, found);
+        }
+        Ok((or_texts(known), None))
+    }
+}

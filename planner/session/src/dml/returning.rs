@@ -1,0 +1,80 @@
+//! RETURNING. It is evaluated before the rows are committed, so that its errors leave nothing behind.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::catalog::{MemTable, TableProvider};
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::{EmptyRelation, LogicalPlan};
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::output_columns;
+use meridian_planner_syntax::statements::returning::{Returning, WRITTEN};
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::schema::Column;
+use tokio_util::sync::CancellationToken;
+
+use crate::dispatch::{Described, learn_all, or_texts};
+use crate::query::{PlannedQuery, analyse};
+use crate::session::Session;
+use crate::stream::ready;
+
+/// The rows that a statement has written or deleted: the table's columns, then any carried from other tables.
+pub(crate) struct Written<'a> {
+    pub table: &'a Table,
+    pub rows: RecordBatch,
+    pub catalog: &'a StatementCatalog,
+}
+
+impl Session {
+    pub(crate) async fn returned(
+        &self,
+        returning: &Returning,
+        written: Written<'_>,
+        parameters: &[ScalarValue],
+        tag: &'static str,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if let Some(positions) = returning.positions(written.table) {
+            return returned_columns(written.rows.project(&positions)?, tag);
+        }
+        let PlannedQuery { columns, plan, .. } =
+            self.plan_by(&written.into_catalog()?, self.environment(), &returning.query()?, parameters, cancel).await?;
+        let rows = self.all_rows(plan, cancel).await?;
+        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
+    }
+
+    pub(crate) fn describe_returning(
+        &self,
+        returning: Option<&Returning>,
+        written: Written<'_>,
+        mut known: Vec<Option<SqlType>>,
+    ) -> Result<Described, SqlError> {
+        let Some(returning) = returning else { return Ok((or_texts(known), None)) };
+        let (found, columns) = analyse(&self.planning(&written.into_catalog()?), &returning.query()?, &known)?;
+        learn_all(&mut known, found);
+        Ok((or_texts(known), Some(columns)))
+    }
+}
+
+impl Written<'_> {
+    fn into_catalog(self) -> Result<StatementCatalog, SqlError> {
+        let is_shown = |position: &usize| !self.table.schema.columns.get(*position).is_some_and(Column::is_hidden);
+        let rows = self.rows.project(&(0..self.rows.num_columns()).filter(is_shown).collect::<Vec<_>>())?;
+        Ok(self.catalog.with_result(WRITTEN, relation_of(rows)?))
+    }
+}
+
+/// The result of a RETURNING that only names columns.
+pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<Outcome, SqlError> {
+    let relation = EmptyRelation { produce_one_row: false, schema: Arc::new(DFSchema::try_from(rows.schema())?) };
+    let columns = output_columns(&LogicalPlan::EmptyRelation(relation))?;
+    Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
+}
+
+pub(crate) fn relation_of(rows: RecordBatch) -> Result<Arc<dyn TableProvider>, SqlError> {
+    Ok(Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]])?))
+}

@@ -1,0 +1,494 @@
+//! Prepares rows for insertion into a table. Expressions are converted to the columns' types by PostgreSQL's assignment
+//! casts. Omitted columns get their defaults. NOT NULL and lengths are checked.
+
+mod shipped;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
+use arrow::datatypes::{Schema, SchemaRef};
+use datafusion::common::DFSchema;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::expr::Cast;
+use datafusion::logical_expr::{Expr, ExprSchemable, Volatility};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_fragment::TreeWalk;
+use meridian_hyperfunctions::modifiers::round_array;
+use meridian_pgtypes::{Format, fit_length, to_text};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::functions::convert::{constant, from_text, to_text as text_of};
+use meridian_planner_logical::functions::session;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::types::enums::EnumType;
+use meridian_planner_syntax::statements::constraints::columns_in;
+use meridian_planner_syntax::statements::update_delete::is_default;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    CHECK_VIOLATION, DATATYPE_MISMATCH, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION,
+    NOT_NULL_VIOLATION, UNDEFINED_COLUMN,
+};
+use meridian_proto::types::NUMERIC_UNLIMITED;
+
+use super::checks::Check;
+use super::copy_condition::{CopyCondition, loose_columns};
+
+/// Builds whole rows of a table from the columns that a statement provides.
+pub(crate) struct RowMaker {
+    pub table: Arc<Table>,
+    /// Positions in the table of the provided columns, in the statement's order.
+    pub given: Vec<usize>,
+    sources: Vec<Source>,
+    condition: Option<CopyCondition>,
+    checks: Vec<Check>,
+    /// Positions of the columns with enum types.
+    enums: Vec<(usize, Arc<EnumType>)>,
+    schema: SchemaRef,
+    format: Arc<Format>,
+    /// Whether rows get only their defaults, since triggers come before all checks.
+    is_draft: bool,
+}
+
+enum Source {
+    Given(usize),
+    Default(Arc<dyn PhysicalExpr>),
+    /// A generated column, computed from the whole row. The statement cannot provide it.
+    Stored(Arc<dyn PhysicalExpr>),
+    Null,
+}
+
+/// Positions of the named columns. Without names, all positions in table order.
+pub(crate) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>, SqlError> {
+    if columns.is_empty() {
+        return Ok((0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count()).collect());
+    }
+    let mut positions = Vec::with_capacity(columns.len());
+    for name in columns {
+        let position = table.schema.position(name).ok_or_else(|| {
+            let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+            SqlError::new(UNDEFINED_COLUMN, message)
+        })?;
+        if positions.contains(&position) {
+            return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+        }
+        positions.push(position);
+    }
+    Ok(positions)
+}
+
+/// Refuses assignments to generated columns, other than DEFAULT.
+pub(crate) fn check_updatable(table: &Table, values: &[(String, ast::Expr)]) -> Result<(), SqlError> {
+    for (name, value) in values {
+        let column = &table.schema.columns[positions(table, std::slice::from_ref(name))?[0]];
+        if let Some(detail) = why_generated(table, column, false).filter(|_| !is_default(value)) {
+            return Err(SqlError::new(GENERATED_ALWAYS, format!("column \"{name}\" can only be updated to DEFAULT"))
+                .with_detail(detail));
+        }
+    }
+    Ok(())
+}
+
+/// The reason for which a column takes no values. `overrides`: identity columns do.
+pub(crate) fn why_generated(table: &Table, column: &Column, overrides: bool) -> Option<String> {
+    let what = match table.generated(column.id)? {
+        GeneratedKind::Stored(_) => "a generated column",
+        GeneratedKind::Identity { is_always: true } if !overrides => "an identity column defined as GENERATED ALWAYS",
+        GeneratedKind::Identity { .. } => return None,
+    };
+    Some(format!("Column \"{}\" is {what}.", column.name))
+}
+
+impl RowMaker {
+    /// `given` are the positions of the columns that the statement provides.
+    pub(crate) fn new(
+        table: Arc<Table>,
+        given: Vec<usize>,
+        planning: &Planning,
+        state: &SessionState,
+    ) -> Result<Self, SqlError> {
+        let mut sources = Vec::with_capacity(table.schema.columns.len());
+        for (position, column) in table.schema.columns.iter().enumerate() {
+            if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
+                sources.push(Source::Stored(stored(&table, column, text, planning, state)?));
+                continue;
+            }
+            sources.push(match given.iter().position(|given| *given == position) {
+                Some(index) => Source::Given(index),
+                None => default_of(planning, state, column)?.map_or(Source::Null, Source::Default),
+            });
+        }
+        let format = Arc::clone(&planning.environment().format);
+        let checks = Check::all(&table, planning, state)?;
+        let mut enums = Vec::new();
+        for (position, column) in table.schema.columns.iter().enumerate() {
+            let oid = column.modifier.and_then(Modifier::enum_oid);
+            enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
+        }
+        Ok(Self {
+            schema: table.schema.arrow(),
+            table,
+            given,
+            sources,
+            condition: None,
+            checks,
+            enums,
+            format,
+            is_draft: false,
+        })
+    }
+
+    /// Whether a provided NULL is the only reason for which a row can be refused.
+    pub(crate) fn refuses_only_nulls(&self) -> bool {
+        let is_free = |(source, column): (&Source, &Column)| match source {
+            Source::Given(_) => {
+                column.modifier.is_none() && !matches!(column.sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_))
+            }
+            Source::Null => !column.not_null,
+            Source::Default(_) | Source::Stored(_) => false,
+        };
+        self.checks.is_empty() && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
+    }
+
+    /// Leaves checks to the time after BEFORE triggers, if they fire for `event`. An UPDATE keeps NOT NULL.
+    pub(crate) fn before(mut self, event: Option<TriggerEvent>) -> Self {
+        self.checks.retain(|_| event.is_none());
+        self.is_draft = event == Some(TriggerEvent::Insert);
+        self
+    }
+
+    /// Skips rows that do not satisfy the condition.
+    pub(crate) fn with_condition(mut self, condition: Option<CopyCondition>) -> Self {
+        self.condition = condition;
+        self
+    }
+
+    /// Builds whole rows. `columns` are the provided columns, in the Arrow types of the table.
+    pub(crate) fn complete(&self, columns: &[ArrayRef], rows: usize) -> Result<RecordBatch, SqlError> {
+        let mut arrays = Vec::with_capacity(self.sources.len());
+        for (source, column) in self.sources.iter().zip(&self.table.schema.columns) {
+            let array = match source {
+                Source::Given(index) => Arc::clone(&columns[*index]),
+                Source::Default(default) => evaluate(default, rows)?,
+                Source::Null | Source::Stored(_) => new_null_array(&column.sql_type.arrow(), rows),
+            };
+            arrays.push(fit(array, column)?);
+        }
+        self.checked(arrays, rows)
+    }
+
+    /// Computes the generated columns of whole rows, and checks the rows.
+    fn checked(&self, mut arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
+        if !self.is_draft {
+            self.work_out_stored(&mut arrays, rows)?;
+        }
+        let (arrays, rows) = match &self.condition {
+            Some(condition) => condition.filter(arrays, rows)?,
+            None => (arrays, rows),
+        };
+        self.enums.iter().try_for_each(|(position, of)| of.check(&arrays[*position]))?;
+        if self.is_draft {
+            return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
+        }
+        self.check_nulls(&arrays)?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let whole = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;
+        for check in &self.checks {
+            if let Some(row) = check.violated_by(&whole)? {
+                let message = format!(
+                    "new row for relation \"{}\" violates check constraint \"{}\"",
+                    self.table.name, check.name
+                );
+                let detail = self.failing(whole.columns(), row);
+                return Err(SqlError::new(CHECK_VIOLATION, message)
+                    .with_detail(detail)
+                    .about(&self.table, Some(&check.name)));
+            }
+        }
+        Ok(whole)
+    }
+
+    fn work_out_stored(&self, arrays: &mut [ArrayRef], rows: usize) -> Result<(), SqlError> {
+        if !self.sources.iter().any(|source| matches!(source, Source::Stored(_))) {
+            return Ok(());
+        }
+        let (_, schema) = loose_columns(&self.table)?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let whole = RecordBatch::try_new_with_options(schema, arrays.to_vec(), &options)?;
+        for (position, source) in self.sources.iter().enumerate() {
+            if let Source::Stored(expr) = source {
+                let column = &self.table.schema.columns[position];
+                arrays[position] = fit(expr.evaluate(&whole)?.into_array(rows)?, column)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
+        let value = |(array, column): (&ArrayRef, &Column)| {
+            let text = to_text(&column.sql_type, array, row, &self.format);
+            text.map_or_else(|| "null".to_owned(), |text| cut(&text))
+        };
+        let values: Vec<String> =
+            arrays.iter().zip(&self.table.schema.columns).filter(|(_, of)| !of.is_hidden()).map(value).collect();
+        format!("Failing row contains ({}).", values.join(", "))
+    }
+
+    fn check_nulls(&self, arrays: &[ArrayRef]) -> Result<(), SqlError> {
+        let time = self.table.hypertable().map(|hypertable| hypertable.time_column);
+        for (array, column) in arrays.iter().zip(&self.table.schema.columns) {
+            let required = column.not_null || time == Some(column.id);
+            if !required || array.null_count() == 0 {
+                continue;
+            }
+            let row = (0..array.len()).find(|row| array.is_null(*row)).unwrap_or_default();
+            let message = format!(
+                "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
+                column.name, self.table.name
+            );
+            let detail = self.failing(arrays, row);
+            return Err(SqlError::new(NOT_NULL_VIOLATION, message)
+                .with_detail(detail)
+                .about_column(&self.table, &column.name));
+        }
+        Ok(())
+    }
+}
+
+/// A value as error messages show it: at most its first 64 bytes, as in PostgreSQL.
+fn cut(text: &str) -> String {
+    if text.len() <= 64 {
+        return text.to_owned();
+    }
+    let mut end = 64;
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    format!("{}...", &text[..end])
+}
+
+/// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
+fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
+    match column.modifier {
+        Some(Modifier::Enum(_)) => Ok(array),
+        Some(modifier) => Ok(round_array(&array, modifier)?),
+        None => fit_text(array, &column.sql_type),
+    }
+}
+
+fn fit_text(array: ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
+    if !matches!(sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_)) {
+        return Ok(array);
+    }
+    let Some(texts) = array.as_string_opt::<i32>() else { return Ok(array) };
+    let fitted = texts.iter().map(|text| text.map(|text| fit_length(sql_type, text)).transpose());
+    let fitted: Vec<Option<Cow<str>>> = fitted.collect::<Result<_, _>>()?;
+    Ok(Arc::new(fitted.into_iter().collect::<StringArray>()))
+}
+
+fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlError> {
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    let batch = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)?;
+    Ok(expr.evaluate(&batch)?.into_array(rows)?)
+}
+
+/// The compiled expression of a GENERATED ALWAYS column.
+fn stored(
+    table: &Table,
+    column: &Column,
+    text: &str,
+    planning: &Planning,
+    state: &SessionState,
+) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
+    let expr = parse_expression(text)?;
+    let is_generated = |name: &String| {
+        let id = table.schema.position(name).map(|position| table.schema.columns[position].id);
+        id.is_some_and(|id| matches!(table.generated(id), Some(GeneratedKind::Stored(_))))
+    };
+    if let Some(name) = columns_in(&expr).iter().find(|name| is_generated(name)) {
+        let message = format!("cannot use generated column \"{name}\" in column generation expression");
+        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+    }
+    let (columns, _) = loose_columns(table)?;
+    let value = planning.value(&expr, &columns, |expr| {
+        check_immutable(&expr, "generation expression is not immutable")?;
+        assign(expr, &columns, &column.name, &column.sql_type, &planning.environment().format)
+    })?;
+    Ok(state.create_physical_expr(value, &columns)?)
+}
+
+/// Refuses an expression whose value for one row changes with time.
+pub(crate) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError> {
+    let changes = |part: &Expr| {
+        let Expr::ScalarFunction(call) = part else { return Ok(false) };
+        Ok(call.func.signature().volatility == Volatility::Volatile || session::is_known(call.name()))
+    };
+    if expr.exists(changes)? { Err(SqlError::new(INVALID_OBJECT_DEFINITION, message)) } else { Ok(()) }
+}
+
+/// The compiled DEFAULT of a column.
+fn default_of(
+    planning: &Planning,
+    state: &SessionState,
+    column: &Column,
+) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
+    let Some(text) = &column.default else { return Ok(None) };
+    let schema = DFSchema::empty();
+    let expr = planning.expression(&parse_expression(text)?, &schema, &[])?;
+    let expr = read_by(expr, column);
+    let expr = assign(expr, &schema, &column.name, &column.sql_type, &planning.environment().format)?;
+    let expr = planning.simplify(planning.coerced(expr)?)?;
+    Ok(Some(state.create_physical_expr(expr, &schema)?))
+}
+
+/// Evaluates a constant as a value of `sql_type`.
+pub(crate) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
+    let schema = DFSchema::empty();
+    let planned = planning.expression(expr, &schema, &[])?;
+    let assigned = assign(planned, &schema, "argument", sql_type, &planning.environment().format)?;
+    match planning.simplify(planning.coerced(assigned)?)? {
+        Expr::Literal(value, _) => Ok(value),
+        _ => Err(SqlError::unsupported(format!("argument {expr} must be a constant"))),
+    }
+}
+
+/// Converts an expression to a column's type, by the casts that PostgreSQL allows for assignments.
+pub(crate) fn assign(
+    expr: Expr,
+    schema: &DFSchema,
+    column: &str,
+    wanted: &SqlType,
+    format: &Arc<Format>,
+) -> Result<Expr, SqlError> {
+    if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr {
+        // A literal without a type is read as the column's type.
+        return Ok(typed(constant(text, &unpadded(wanted), format)?, wanted));
+    }
+    if matches!(&expr, Expr::Placeholder(placeholder) if placeholder.field.is_none()) {
+        return Ok(expr);
+    }
+    let (_, field) = expr.to_field(schema)?;
+    if field.data_type().is_null() {
+        return Ok(typed(ScalarValue::try_from(&wanted.arrow())?, wanted));
+    }
+    let given = SqlType::of_field(&field).ok_or_else(|| mismatch(column, wanted, &field.data_type().to_string()))?;
+    if matches!(&given, SqlType::Array(element) if matches!(**element, SqlType::Array(_))) {
+        return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
+    }
+    if !is_assignable(&given, wanted) {
+        return Err(mismatch(column, wanted, &base_name(&given)));
+    }
+    if *field.data_type() == wanted.arrow() {
+        return Ok(expr);
+    }
+    if *wanted == SqlType::Numeric(Some(NUMERIC_UNLIMITED)) && matches!(given, SqlType::Numeric(_)) {
+        // Converted by its digits, so that a value that is too long is refused instead of rounded.
+        return Ok(from_text(text_of(expr, given, format), wanted.clone(), format));
+    }
+    // A cast to varchar(n) truncates, but an assignment must refuse. So the length is checked later, when the row is
+    // built.
+    let field = unpadded(wanted).field("cast", true);
+    Ok(Expr::Cast(Cast { expr: Box::new(expr), field: Arc::new(field) }))
+}
+
+fn typed(value: ScalarValue, wanted: &SqlType) -> Expr {
+    let field = wanted.field("lit", true);
+    Expr::Literal(value, Some((&field).into()))
+}
+
+/// Adds the column's unit to an untyped text, such as MINUTE for an interval.
+pub(crate) fn read_by(expr: Expr, column: &Column) -> Expr {
+    match (expr, column.modifier) {
+        (Expr::Literal(ScalarValue::Utf8(Some(text)), metadata), Some(modifier)) => {
+            Expr::Literal(ScalarValue::Utf8(Some(modifier.with_unit(&text).into_owned())), metadata)
+        }
+        (expr, _) => expr,
+    }
+}
+
+/// The type without its length. Lengths are checked when the row is built, where errors can name the column.
+fn unpadded(sql_type: &SqlType) -> SqlType {
+    match sql_type {
+        SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
+        other => other.clone(),
+    }
+}
+
+fn is_assignable(given: &SqlType, wanted: &SqlType) -> bool {
+    use SqlType::{Char, Date, Float4, Float8, Int2, Int4, Int8, Numeric, Text, Timestamp, Timestamptz, Varchar};
+    let is_number = |t: &SqlType| matches!(t, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_));
+    let is_time = |t: &SqlType| matches!(t, Timestamptz | Timestamp | Date);
+    let is_text = |t: &SqlType| matches!(t, Text | Varchar(_) | Char(_));
+    given == wanted
+        || (is_number(given) && is_number(wanted))
+        || (is_time(given) && is_time(wanted))
+        || is_text(wanted)
+        || matches!((given, wanted), (SqlType::Array(a), SqlType::Array(b)) if is_element(a, b))
+}
+
+/// Whether a cast of the whole array converts its elements correctly. That holds for numbers, unless fractions would
+/// have to be rounded.
+fn is_element(given: &SqlType, wanted: &SqlType) -> bool {
+    use SqlType::{Float4, Float8, Int2, Int4, Int8, Numeric};
+    let is_number = |t: &SqlType| matches!(t, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_));
+    let is_whole = |t: &SqlType| matches!(t, Int2 | Int4 | Int8);
+    given.arrow() == wanted.arrow() || (is_number(given) && is_number(wanted) && (is_whole(given) || !is_whole(wanted)))
+}
+
+fn base_name(sql_type: &SqlType) -> String {
+    match sql_type {
+        SqlType::Numeric(_) => "numeric".to_owned(),
+        SqlType::Varchar(_) => "character varying".to_owned(),
+        SqlType::Char(_) => "character".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn mismatch(column: &str, wanted: &SqlType, given: &str) -> SqlError {
+    let wanted = base_name(wanted);
+    SqlError::new(
+        DATATYPE_MISMATCH,
+        format!("column \"{column}\" is of type {wanted} but expression is of type {given}"),
+    )
+    .with_hint("You will need to rewrite or cast the expression.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assignments_follow_postgresqls_casts() {
+        use SqlType::{Bool, Date, Float8, Int4, Int8, Jsonb, Numeric, Text, Timestamptz, Varchar};
+        for (given, wanted) in [
+            (Int8, Int4),
+            (Float8, Int4),
+            (Numeric(None), Float8),
+            (Int4, Text),
+            (Date, Timestamptz),
+            (Text, Varchar(Some(3))),
+        ] {
+            assert!(is_assignable(&given, &wanted), "{given} to {wanted}");
+        }
+        for (given, wanted) in [(Text, Int4), (Int4, Bool), (Text, Jsonb), (Int8, Timestamptz)] {
+            assert!(!is_assignable(&given, &wanted), "{given} to {wanted}");
+        }
+    }
+
+    #[test]
+    fn texts_are_cut_to_their_columns_or_refused() {
+        let texts: ArrayRef = Arc::new(StringArray::from(vec![Some("ab  "), None]));
+        let fitted = fit_text(Arc::clone(&texts), &SqlType::Varchar(Some(3))).unwrap();
+        assert_eq!(fitted.as_string::<i32>().value(0), "ab ");
+        assert_eq!(fit_text(Arc::clone(&texts), &SqlType::Varchar(Some(1))).unwrap_err().sqlstate, "22001");
+        let fitted = fit_text(texts, &SqlType::Char(5)).unwrap();
+        assert_eq!(fitted.as_string::<i32>().value(0), "ab");
+    }
+}

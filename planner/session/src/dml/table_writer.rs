@@ -1,0 +1,203 @@
+//! The way of new rows into a table: checked against keys and foreign keys, then sent to their chunks.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use meridian_client::cluster::Transaction;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::Constraint;
+use tokio_util::sync::CancellationToken;
+
+use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Upsert, Watch};
+use crate::ddl::constraints::keys_of;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+
+/// Most referenced keys that are remembered as existing, 16 bytes each.
+const REFERENCED_MAX: usize = 1 << 20;
+
+/// Destination of a statement's rows, with its progress.
+pub(crate) struct TableWriter {
+    pub table: Arc<Table>,
+    pub snapshot: StatementSnapshot,
+    pub catalog: StatementCatalog,
+    pub cancel: CancellationToken,
+    /// Rows that were inserted or updated.
+    pub rows: u64,
+    /// All written rows; `None` without RETURNING.
+    pub returned: Option<Vec<RecordBatch>>,
+    /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
+    pub held: Vec<RecordBatch>,
+    /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
+    own: Option<Transaction>,
+    /// For each row of the last guarded batch, whether it was inserted or has updated a row.
+    pub is_written: Vec<bool>,
+    /// The table's keys, from the first rows on.
+    watch: Option<Watch>,
+    upsert: Option<Upsert>,
+    /// Referenced keys that exist; `None` for a table without foreign keys.
+    referenced: Option<Hashes>,
+}
+
+impl TableWriter {
+    pub(crate) fn new(
+        table: Arc<Table>,
+        snapshot: StatementSnapshot,
+        upsert: Option<Upsert>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Self {
+        let referenced =
+            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(Hashes::default);
+        Self {
+            watch: None,
+            is_written: Vec::new(),
+            table,
+            snapshot,
+            catalog: catalog.clone(),
+            cancel: cancel.clone(),
+            rows: 0,
+            returned: None,
+            held: Vec::new(),
+            own: None,
+            upsert,
+            referenced,
+        }
+    }
+
+    /// Whether rows are checked against other rows.
+    pub(crate) fn is_guarded(&self) -> bool {
+        keys_of(&self.table).next().is_some() || self.referenced.is_some()
+    }
+
+    /// Whether the next check must find the earlier rows on their data nodes.
+    pub(crate) fn needs_own_rows(&self) -> bool {
+        let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);
+        referenced.any(|foreign| foreign.table == self.table.id) || self.watch.as_ref().is_some_and(Watch::is_full)
+    }
+
+    async fn admit(
+        &mut self,
+        checker: &mut ConstraintChecker,
+        batch: RecordBatch,
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        if let Some(referenced) = &mut self.referenced {
+            checker.referenced = std::mem::take(referenced);
+        }
+        if self.watch.is_none() {
+            self.watch = checker.watch(&self.table)?;
+        }
+        let Admitted { new, written, is_written } = match &mut self.watch {
+            Some(watch) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
+            None => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
+        };
+        self.is_written = is_written;
+        if let Some(referenced) = &mut self.referenced {
+            let format = Arc::clone(&checker.environment.format);
+            checker.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
+            if checker.referenced.len() < REFERENCED_MAX {
+                *referenced = std::mem::take(&mut checker.referenced);
+            }
+        }
+        Ok((new, written))
+    }
+}
+
+impl Session {
+    /// Writes a batch of whole rows.
+    pub(crate) async fn send(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+        if self.code.is_firing() {
+            return Box::pin(self.send_firing(writer, batch)).await;
+        }
+        self.renew(&mut writer.snapshot);
+        if batch.num_rows() > 0 {
+            self.send_held(writer, false).await?;
+            self.hold(writer, batch).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks a batch of whole rows, and keeps it to be sent.
+    pub(crate) async fn hold(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+        let (new, written) =
+            if writer.is_guarded() { Box::pin(self.admit(writer, batch)).await? } else { (batch.clone(), batch) };
+        writer.rows += written.num_rows() as u64;
+        if let Some(returned) = &mut writer.returned {
+            returned.push(written);
+        }
+        if new.num_rows() > 0 {
+            writer.held.push(new);
+        }
+        Ok(())
+    }
+
+    async fn admit(
+        &mut self,
+        writer: &mut TableWriter,
+        batch: RecordBatch,
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        if writer.needs_own_rows() {
+            self.send_held(writer, false).await?;
+            self.writes(&mut writer.own).settle().await?;
+            writer.snapshot.command.0 += 1;
+            writer.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
+        }
+        let is_firing = self.code.is_firing();
+        let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
+        let admitted = async {
+            if let Some(watch) = writer.watch.as_mut().filter(|_| is_firing) {
+                checker.forget_deleted(watch, &writer.table, &batch).await?;
+            }
+            writer.admit(&mut checker, batch).await
+        };
+        let admitted = admitted.await;
+        writer.snapshot.command = checker.command;
+        writer.own = self.give_back(checker);
+        admitted
+    }
+
+    /// Sends the held rows. `is_last`: the commit follows.
+    pub(crate) async fn send_held(&mut self, writer: &mut TableWriter, is_last: bool) -> Result<(), SqlError> {
+        let batch = match std::mem::take(&mut writer.held).as_slice() {
+            [] => return Ok(()),
+            [batch] => batch.clone(),
+            all => concat_batches(all[0].schema_ref(), all)?,
+        };
+        let (writes, stamp) = (self.writes(&mut writer.own), writer.snapshot.stamp());
+        if is_last {
+            writes.finish_insert(&writer.table, batch, stamp).await?;
+        } else {
+            writes.send(&writer.table, batch, stamp).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
+    pub(crate) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
+        self.send_held(&mut writer, self.transaction.is_none()).await?;
+        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
+            writes.settle().await?;
+        }
+        commit_own(writer.own).await?;
+        Ok(writer.rows)
+    }
+
+    pub(crate) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
+        self.transaction
+            .as_mut()
+            .map_or(own, |open| open.writes_mut())
+            .get_or_insert_with(|| self.gateway.begin(self.pid))
+    }
+}
+
+/// Commits the transaction of a statement that runs outside of a block.
+pub(crate) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
+    if let Some(own) = own {
+        own.commit().await.map_err(Refusal::from)?;
+    }
+    Ok(())
+}

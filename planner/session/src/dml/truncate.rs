@@ -1,0 +1,111 @@
+//! TRUNCATE. Each chunk gets one deletion of all its rows, so the statement can be rolled back like a DELETE.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{ObjectKind, Sequence};
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{SUCCESSFUL_COMPLETION, WRONG_OBJECT_TYPE};
+use meridian_proto::table_lock::LockMode;
+use tokio_util::sync::CancellationToken;
+
+use crate::ddl::constraints::referring;
+use crate::ddl::done;
+use crate::routines::Write;
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+impl Session {
+    pub(crate) async fn truncate(
+        &mut self,
+        names: &[Name],
+        only: &[Name],
+        cascade: bool,
+        restarts: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("TRUNCATE TABLE")?;
+        let catalog = self.catalog_now(cancel).await?;
+        let tables = self.with_referring(names, cascade, &catalog)?;
+        for table in &tables {
+            catalog.check_table(table, Privileges::TRUNCATE)?;
+            self.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
+            self.begin_write(&catalog, table, Write::Truncate).await?;
+            self.lock_table(table.id, None, cancel).await?;
+            if self.keeps_snapshot() {
+                self.check_no_newer_rows(&path(table), cancel).await?;
+            }
+        }
+        // A parallel pg_restore sends TRUNCATE ONLY for each table that it has created.
+        for table in only.iter().filter_map(|name| catalog.resolve(name)).collect::<Vec<_>>() {
+            let snapshot = self.statement_snapshot(cancel).await?;
+            if table.hypertable().is_some() && self.has_rows(&table, &snapshot, cancel).await? {
+                return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot truncate only a hypertable")
+                    .with_hint("Leave out ONLY to empty its chunks."));
+            }
+        }
+        self.empty_tables(&tables, cancel).await?;
+        self.reset_aggregates(&tables, &catalog)?;
+        for object in catalog.objects().iter().filter(|_| restarts) {
+            if let ObjectKind::Sequence(sequence) = &object.kind
+                && sequence.owner.is_some_and(|(owner, _)| tables.iter().any(|table| table.id == owner))
+            {
+                catalog.check_owner(object.oid, "sequence", &object.name)?;
+                self.restart_sequence(object, Sequence { next: Some(sequence.start), ..sequence.clone() }, &catalog)
+                    .await?;
+            }
+        }
+        Ok(done("TRUNCATE TABLE"))
+    }
+
+    pub(crate) async fn empty_tables(
+        &mut self,
+        tables: &[Arc<Table>],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (stamp, gateway, pid) =
+            (self.statement_snapshot(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
+        for table in tables {
+            writes.empty(table, stamp, false).await?;
+        }
+        Ok(())
+    }
+
+    /// The named tables, and with CASCADE all that refer to them.
+    fn with_referring(
+        &mut self,
+        names: &[Name],
+        cascade: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<Vec<Arc<Table>>, SqlError> {
+        let stored = |name| catalog.storage(name).map_or_else(|| catalog.target(name), Ok);
+        let mut tables = names.iter().map(stored).collect::<Result<Vec<_>, _>>()?;
+        let mut next = 0;
+        while let Some(table) = tables.get(next).cloned() {
+            next += 1;
+            for (other, _) in referring(catalog, table.id) {
+                if tables.iter().any(|listed| listed.id == other.id) {
+                    continue;
+                }
+                if !cascade {
+                    return Err(SqlError::unsupported(
+                        "cannot truncate a table referenced in a foreign key constraint",
+                    )
+                    .with_detail(format!("Table \"{}\" references \"{}\".", other.name, table.name))
+                    .with_hint(format!(
+                        "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",
+                        other.name
+                    )));
+                }
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("truncate cascades to table \"{}\"", other.name));
+                tables.extend(catalog.table(other.id));
+            }
+        }
+        Ok(tables)
+    }
+}

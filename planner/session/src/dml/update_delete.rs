@@ -1,0 +1,500 @@
+//! UPDATE and DELETE. A query finds the current rows. They are locked and deleted by their values, and new rows are
+//! inserted in the same transaction. The rows stay on their data nodes (`pushed`), unless the gateway needs them.
+
+mod shippable;
+pub(crate) mod broadcast;
+mod explain;
+mod pushed;
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
+use arrow::compute::{cast, concat_batches, filter_record_batch};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use futures::TryStreamExt;
+use meridian_client::cluster::twins::Twins;
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, RowStream};
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
+use meridian_planner_logical::plan::{Planning, bind};
+use meridian_planner_physical::explain::{ChangePlan, Measured};
+use meridian_planner_physical::heavy::stoppable;
+use meridian_planner_physical::look_up::rows_like;
+use meridian_planner_syntax::statements::constraints::is_computed_from;
+use meridian_planner_syntax::statements::returning::Returning;
+use meridian_planner_syntax::statements::update_delete::{Change, STORED, is_default, parameter_number, value_name};
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{GeneratedKind, Key};
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::role::Privileges;
+use meridian_proto::row_hash::row_hashes;
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, WINDOWING_ERROR};
+use meridian_proto::{ColumnId, SqlType};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::pushed::Way;
+use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
+use super::insert::{learn, literals};
+use super::returning::Written;
+use super::rows::{RowMaker, assign, check_updatable, read_by};
+use super::table_writer::commit_own;
+use crate::ddl::constraints::referring;
+use crate::dispatch::{Described, learn_all};
+use crate::query::{analyse, check_parameters, types_of};
+use crate::routines::Write;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::start;
+
+/// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
+const PORTION_BYTES: usize = 16 << 20;
+
+/// An UPDATE or DELETE that its role may run.
+struct Asked<'a> {
+    change: &'a Change,
+    table: Arc<Table>,
+    catalog: &'a StatementCatalog,
+    parameters: &'a [ScalarValue],
+    cancel: &'a CancellationToken,
+}
+
+struct Ran {
+    outcome: Outcome,
+    row_count: u64,
+    plan: ChangePlan,
+    measured: Measured,
+}
+
+/// The query of an UPDATE or DELETE, and the meaning of its columns.
+struct SearchPlan {
+    query: Arc<dyn ExecutionPlan>,
+    /// Builds the new rows; `None` for DELETE.
+    maker: Option<RowMaker>,
+    /// Positions in the table of the computed columns, which are the query's last.
+    computed: Vec<usize>,
+    /// Positions in the query of the columns that RETURNING needs from other tables.
+    carried: Range<usize>,
+    /// The table's columns and the carried ones.
+    written: SchemaRef,
+    returning: Option<Returning>,
+    /// Whether the query may return only some of several equal rows.
+    spares_twins: bool,
+}
+
+/// The running query of an UPDATE or DELETE.
+pub(crate) struct Search {
+    pub table: Arc<Table>,
+    rows: RowStream,
+    plan: SearchPlan,
+    /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
+    seen: Option<HashSet<u128>>,
+    is_numbered: bool,
+    /// Rows that earlier steps of the statement have replaced.
+    replaced: Option<Replaced>,
+    /// Whether the join has found a row twice.
+    pub has_repeated: bool,
+    is_done: bool,
+    memory: MemoryReservation,
+}
+
+/// The rows that a statement deletes and inserts, and those for its RETURNING.
+pub(crate) struct Changed {
+    pub gone: RecordBatch,
+    pub come: RecordBatch,
+    pub written: RecordBatch,
+}
+
+impl Session {
+    pub(crate) async fn change(
+        &mut self,
+        change: &Change,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        Ok(self.run_change(change, parameters, cancel).await?.outcome)
+    }
+
+    async fn run_change(
+        &mut self,
+        change: &Change,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Ran, SqlError> {
+        let started = Instant::now();
+        self.check_may_write(change.tag())?;
+        let (snapshot, catalog) = self.snapshot_to_write(&change.target.name, cancel).await?;
+        let asked = self.check_change(change, &catalog, parameters, cancel)?;
+        self.begin_write(&catalog, &asked.table, Write::Change(change)).await?;
+        let (mut found, mut way) = Box::pin(self.plan_change(&asked)).await?;
+        let planning = started.elapsed();
+        if let Ok(pushed) = &mut way
+            && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
+        {
+            // A plan cannot run twice, and the sides of this one have run.
+            (found, way) = (Box::pin(self.plan_search(&asked, change.is_numbered(&asked.table))).await?, Err(detour));
+        }
+        let plan = shown_plan(&mut found, &way, cancel)?;
+        let (row_count, returned) = match way {
+            Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?,
+            Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
+        };
+        let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
+        Ok(Ran { outcome, row_count, plan, measured: Measured { planning, execution: started.elapsed() - planning } })
+    }
+
+    /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
+    async fn change_here(
+        &mut self,
+        asked: &Asked<'_>,
+        found: SearchPlan,
+        mut snapshot: StatementSnapshot,
+    ) -> Result<(u64, Option<Outcome>), SqlError> {
+        let Asked { change, ref table, catalog, parameters, cancel } = *asked;
+        let mut twins = found.spares_twins.then(Twins::default);
+        let mut search = self.start_search(asked, found).await?;
+        let twins_memory = search.memory.new_empty();
+        // A trigger may set any column.
+        let touches_keys = touches_keys(change, table) || catalog.has_triggers(table.id);
+        let follows = touches_keys && has_references(table, catalog);
+        // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
+        let is_whole = change.returning.is_some()
+            || catalog.has_triggers(table.id)
+            || touches_keys && (change.values.is_some() || !referring(catalog, table.id).is_empty());
+        let (mut own, mut count, mut outcome) = (None, 0, None);
+        while !search.is_done {
+            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            let Changed { gone, come, written } = self.before_change(table, changed, &mut snapshot).await?;
+            if let Some(returning) = &search.plan.returning {
+                let written = Written { table, rows: written, catalog };
+                outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
+            }
+            count += gone.num_rows() as u64;
+            if let Some(twins) = &mut twins {
+                twins.note_picked(&hashes_of_rows(table, &gone)?);
+                twins_memory.try_resize(twins.memory_bytes())?;
+            }
+            let is_all = search.is_done && self.transaction.is_none() && twins.is_none();
+            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+            let applied = match follows && is_whole {
+                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
+                false => checker.replace(table, &gone, &come, &snapshot, is_all).await,
+            };
+            own = self.give_back(checker);
+            applied?;
+        }
+        if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
+            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+            let spared = Box::pin(spare_twins(&mut checker, table, twins, &snapshot)).await;
+            own = self.give_back(checker);
+            spared?;
+        }
+        commit_own(own).await?;
+        Ok((count, outcome))
+    }
+
+    /// Starts the query for the rows to change.
+    pub(crate) async fn search(
+        &mut self,
+        change: &Change,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Search, SqlError> {
+        let asked = self.check_change(change, catalog, parameters, cancel)?;
+        self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
+        let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
+        found.query = stoppable(found.query, cancel)?;
+        self.start_search(&asked, found).await
+    }
+
+    fn check_change<'a>(
+        &self,
+        change: &'a Change,
+        catalog: &'a StatementCatalog,
+        parameters: &'a [ScalarValue],
+        cancel: &'a CancellationToken,
+    ) -> Result<Asked<'a>, SqlError> {
+        let table = catalog.target(&change.target.name)?;
+        self.check_unclaimed(&catalog.view)?;
+        catalog.check_table(&table, if change.values.is_some() { Privileges::UPDATE } else { Privileges::DELETE })?;
+        check_updatable(&table, change.values.as_deref().unwrap_or_default())?;
+        Ok(Asked { change, table, catalog, parameters, cancel })
+    }
+
+    async fn plan_search(&self, asked: &Asked<'_>, is_numbered: bool) -> Result<SearchPlan, SqlError> {
+        let Asked { change, catalog, parameters, cancel, .. } = *asked;
+        let (table, values) = (Arc::clone(&asked.table), change.values.as_deref().unwrap_or_default());
+        let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
+        let catalog = with_stored(catalog, &table);
+        let planning = self.planning(&catalog).with_parameters(parameters);
+        let (query, returning, carried) = queries(change, &table, &planning, &types_of(parameters), is_numbered)?;
+        let plan = planning.query(&query, &types_of(parameters))?;
+        check_parameters(&plan, parameters)?;
+        let plan = planning.analyze(valued(bind(plan, parameters)?, &table, carried.end, &computed, &planning)?)?;
+        let written = written_schema(&table, &plan, carried.clone());
+        let is_reset = |position: &usize| {
+            values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
+        };
+        let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
+        let maker = change
+            .values
+            .as_ref()
+            .map(|_| RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base))
+            .transpose()?;
+        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let plan = planning.optimize(plan)?;
+        let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
+        let query = self.cut_plan(&plan, cancel).await?;
+        Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins })
+    }
+
+    async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
+        let (change, table, cancel) = (asked.change, Arc::clone(&asked.table), asked.cancel);
+        let rows = self.start_plan(Arc::clone(&found.query), Some(table.id), cancel).await?;
+        let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
+        let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
+        Ok(Search {
+            table,
+            rows,
+            plan: found,
+            seen,
+            is_numbered,
+            replaced: self
+                .transaction
+                .as_ref()
+                .filter(|open| open.pinned().is_some())
+                .and_then(|open| open.replaced().cloned()),
+            has_repeated: false,
+            is_done: false,
+            memory,
+        })
+    }
+
+    /// Describes an UPDATE or DELETE. A parameter that is a column's new value gets the column's type.
+    pub(crate) fn describe_change(
+        &self,
+        catalog: &StatementCatalog,
+        change: &Change,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let (table, mut known) = (catalog.target(&change.target.name)?, known.to_vec());
+        for (name, value) in change.computed() {
+            if let (Some(number), Some(position)) = (parameter_number(value), table.schema.position(name)) {
+                learn(&mut known, number, &table.schema.columns[position].sql_type);
+            }
+        }
+        let catalog = &with_stored(catalog, &table);
+        let planning = self.planning(catalog);
+        let (query, returning, carried) = queries(change, &table, &planning, &known, false)?;
+        let (found, _) = analyse(&planning, &query, &known)?;
+        learn_all(&mut known, found);
+        let schema = match carried.is_empty() {
+            true => table.schema.arrow(),
+            false => written_schema(&table, &planning.analyze(planning.query(&query, &known)?)?, carried),
+        };
+        self.describe_returning(
+            returning.as_ref(),
+            Written { table: &table, rows: RecordBatch::new_empty(schema), catalog },
+            known,
+        )
+    }
+}
+
+impl Search {
+    /// Reads rows until they have this size, or the query ends.
+    pub(crate) async fn next_portion(&mut self, bytes_max: usize) -> Result<Changed, SqlError> {
+        let (mut gone, mut written) = (Vec::new(), Vec::new());
+        let width = self.table.schema.columns.len();
+        self.memory.free();
+        while self.memory.size() < bytes_max {
+            let Some(batch) = self.rows.try_next().await? else {
+                self.is_done = true;
+                break;
+            };
+            let mut batch = self.first_of_each(batch)?;
+            if let Some(replaced) = &self.replaced {
+                batch = replaced.skip(&self.table, &batch)?;
+            }
+            self.memory.try_grow(batch_bytes(&batch))?;
+            gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
+            written.push(self.written_rows(&batch)?);
+        }
+        let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
+        let written = concat_batches(
+            &self.plan.written,
+            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.returning.is_some()),
+        )?;
+        let come = if self.plan.maker.is_some() {
+            written.project(&(0..width).collect::<Vec<_>>())?
+        } else {
+            gone.slice(0, 0)
+        };
+        Ok(Changed { gone, come, written })
+    }
+
+    fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
+        let mut columns = batch.columns()[..self.table.schema.columns.len()].to_vec();
+        if let Some(maker) = &self.plan.maker {
+            for (position, values) in self.plan.computed.iter().zip(&batch.columns()[self.plan.carried.end..]) {
+                columns[*position] = Arc::clone(values);
+            }
+            let given: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&columns[*position])).collect();
+            columns = maker.complete(&given, batch.num_rows())?.columns().to_vec();
+        }
+        columns.extend_from_slice(&batch.columns()[self.plan.carried.clone()]);
+        Ok(RecordBatch::try_new(Arc::clone(&self.plan.written), columns)?)
+    }
+
+    /// Keeps only the first match for each row of the target table.
+    fn first_of_each(&mut self, batch: RecordBatch) -> Result<RecordBatch, SqlError> {
+        let Some(seen) = &mut self.seen else { return Ok(batch) };
+        let identities = if self.is_numbered {
+            let numbers = cast(batch.column(self.table.schema.columns.len()), &DataType::Int64)?;
+            numbers.as_primitive::<Int64Type>().values().iter().map(|number| *number as u128).collect()
+        } else {
+            hashes_of_rows(&self.table, &batch)?
+        };
+        let is_first: Vec<bool> = identities.into_iter().map(|identity| seen.insert(identity)).collect();
+        self.has_repeated |= is_first.contains(&false);
+        Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
+    }
+}
+
+/// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
+fn shown_plan(found: &mut SearchPlan, way: &Way, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
+    Ok(match way {
+        Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
+        Err(detour) => {
+            found.query = stoppable(Arc::clone(&found.query), cancel)?;
+            ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
+        }
+    })
+}
+
+/// Whether a volatile function may have a say in which rows the query returns.
+fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
+    match plan {
+        LogicalPlan::Projection(values) => picks_by_chance(&values.input),
+        _ => Ok(plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?),
+    }
+}
+
+/// Reads the table again, and writes the twins of changed rows that the statement has not picked.
+async fn spare_twins(
+    checker: &mut ConstraintChecker,
+    table: &Arc<Table>,
+    mut twins: Twins,
+    snapshot: &StatementSnapshot,
+) -> Result<(), SqlError> {
+    let Some(plan) = rows_like(&checker.catalog.reader(), table, &[], &[], false)? else { return Ok(()) };
+    let mut batches = start(plan, &checker.gateway, &checker.cancel)?;
+    while let Some(rows) = batches.try_next().await? {
+        let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
+        checker.writes.send(table, spared, snapshot.stamp()).await?;
+    }
+    Ok(checker.writes.settle().await?)
+}
+
+/// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.
+fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
+    if has_hidden(table) { catalog.with_result(STORED, catalog.stored_rows(table)) } else { catalog.clone() }
+}
+
+/// The query for the rows, RETURNING, and the positions of the columns that the query carries for RETURNING.
+fn queries(
+    change: &Change,
+    table: &Table,
+    planning: &Planning,
+    types: &[Option<SqlType>],
+    is_numbered: bool,
+) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
+    let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
+    if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
+        let columns_of = |query: &ast::Query| {
+            Ok(planning.query(query, types)?.schema().fields().iter().map(|of| of.name().clone()).collect())
+        };
+        (*returning, carried) = returning.joined(table, &change.others, &columns_of)?;
+    }
+    let first = table.schema.columns.len() + usize::from(is_numbered);
+    Ok((change.rows(table, &carried, is_numbered)?, returning, first..first + carried.len()))
+}
+
+fn written_schema(table: &Table, plan: &LogicalPlan, carried: Range<usize>) -> SchemaRef {
+    let carried = plan.schema().fields()[carried].iter().enumerate();
+    let carried =
+        carried.map(|(index, field)| Field::clone(field).with_name(value_name(index).value).with_nullable(true));
+    Arc::new(Schema::new(table.schema.columns.iter().map(Column::field).chain(carried).collect::<Vec<_>>()))
+}
+
+/// Whether the change may affect a key or a foreign key.
+fn touches_keys(change: &Change, table: &Table) -> bool {
+    let reads_changed = |key: &Key| {
+        !key.is_plain()
+            && table.schema.columns.iter().any(|of| may_change(change, table, of.id) && is_computed_from(key, &of.name))
+    };
+    let mut keys = table.constraints.iter().filter(|of| of.key().is_some() || of.foreign().is_some());
+    keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
+}
+
+fn may_change(change: &Change, table: &Table, id: ColumnId) -> bool {
+    let is_set = |(name, _): &(String, _)| table.schema.column(id).is_some_and(|column| column.name == *name);
+    matches!(table.generated(id), Some(GeneratedKind::Stored(_)))
+        || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
+}
+
+/// Keeps the first `kept` columns, and converts the others to values for the table's columns `given`.
+pub(crate) fn valued(
+    plan: LogicalPlan,
+    table: &Table,
+    kept: usize,
+    given: &[usize],
+    planning: &Planning<'_>,
+) -> Result<LogicalPlan, SqlError> {
+    check_per_row(&plan)?;
+    let literals = literals(&plan, kept + given.len());
+    let schema = Arc::clone(plan.schema());
+    let mut exprs = Vec::with_capacity(kept + given.len());
+    for (index, column) in schema.columns().into_iter().enumerate() {
+        let expr = match index.checked_sub(kept).map(|at| &table.schema.columns[given[at]]) {
+            None => Expr::Column(column),
+            Some(target) => {
+                let value = literals[index].clone().unwrap_or(Expr::Column(column));
+                let format = &planning.environment().format;
+                assign(read_by(value, target), &schema, &target.name, &target.sql_type, format)?
+            }
+        };
+        exprs.push(expr.alias(format!("c{index}")));
+    }
+    Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
+}
+
+/// Refuses new values that are not computed from one row each. A set of values would multiply the row.
+fn check_per_row(plan: &LogicalPlan) -> Result<(), SqlError> {
+    match plan {
+        LogicalPlan::Projection(projection) => check_per_row(&projection.input),
+        LogicalPlan::Window(_) => Err(SqlError::new(WINDOWING_ERROR, "window functions are not allowed in UPDATE")),
+        LogicalPlan::Unnest(_) => Err(SqlError::unsupported("set-returning functions are not allowed in UPDATE")),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    Ok(RecordBatch::try_new_with_options(table.schema.arrow(), columns, &options)?)
+}
+
+pub(crate) fn hashes_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
+    let columns = table.schema.columns.iter().map(|column| column.id).zip(batch.columns());
+    row_hashes(columns, batch.num_rows()).map_err(|error| SqlError::new(INTERNAL_ERROR, error.to_string()))
+}

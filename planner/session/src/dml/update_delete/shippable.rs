@@ -1,0 +1,44 @@
+//! Replaces functions that only gateways have by equal ones of shards. One such call in a new value or in a CHECK would
+//! send all rows of an UPDATE through the gateway.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Schema};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::physical_expr::expressions::lit;
+use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
+use meridian_fragment::{FIT_NUMERIC, TreeWalk};
+use meridian_planner_logical::functions::coalesce::coalesce;
+use meridian_planner_logical::functions::convert::Convert;
+use meridian_proto::types::NUMERIC_UNLIMITED;
+
+type Expression = Arc<dyn PhysicalExpr>;
+
+pub(crate) fn shippable(expr: Expression, schema: &Schema) -> Result<Expression> {
+    let replace = |expr: Expression| {
+        let replaced = expr.downcast_ref::<ScalarFunctionExpr>().and_then(|call| replacement(call, schema));
+        Ok(replaced.map_or_else(|| Transformed::no(expr), Transformed::yes))
+    };
+    expr.transform_up(replace).data()
+}
+
+fn replacement(call: &ScalarFunctionExpr, schema: &Schema) -> Option<Expression> {
+    let (function, arguments) = match call.return_type() {
+        // Constraints do not pass the optimizer, which would have made this a CASE.
+        _ if *call.fun() == coalesce() => (datafusion::functions::core::coalesce(), call.args().to_vec()),
+        &DataType::Decimal128(precision, scale) if (precision, scale) != NUMERIC_UNLIMITED => {
+            let value = converted(converted(call)?.downcast_ref()?)?;
+            (Arc::clone(&FIT_NUMERIC), vec![Arc::clone(value), lit(ScalarValue::Decimal128(None, precision, scale))])
+        }
+        _ => return None,
+    };
+    let options = Arc::new(call.config_options().clone());
+    // This refuses the cast of anything but a numeric without limits.
+    Some(Arc::new(ScalarFunctionExpr::try_new(function, arguments, schema, options).ok()?))
+}
+
+/// The argument of a conversion to or from text.
+fn converted(call: &ScalarFunctionExpr) -> Option<&Expression> {
+    call.fun().inner().downcast_ref::<Convert>().and(call.args().first())
+}

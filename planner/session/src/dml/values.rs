@@ -1,0 +1,202 @@
+//! Turns the cells of VALUES into columns. Constants and parameters are read directly; only expressions are planned.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::Range;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::collect;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_pgtypes::{ColumnBuilder, Format};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::functions::convert::cast_value;
+use meridian_planner_logical::plan::{Planning, bind, one_row};
+use meridian_planner_physical::texts::texts_of;
+use meridian_planner_syntax::routines::calls::calls_any;
+use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR, UNDEFINED_PARAMETER};
+use tokio_util::sync::CancellationToken;
+
+use super::rows::{RowMaker, assign, read_by};
+use super::table_writer::TableWriter;
+use crate::query::{check_parameters, types_of};
+use crate::session::Session;
+use crate::stream::cancellable;
+
+/// Maximum number of expressions in VALUES that are evaluated by one plan.
+const CELLS_PER_PLAN: usize = 500;
+
+/// Values of the cells that needed a plan, by row and column.
+type Computed = HashMap<(usize, usize), ScalarValue>;
+
+impl Session {
+    /// Whole rows for a range of the rows of VALUES.
+    pub(crate) async fn rows_of_values(
+        &self,
+        writer: &TableWriter,
+        maker: &RowMaker,
+        values: &Values,
+        rows: Range<usize>,
+        parameters: &[ScalarValue],
+    ) -> Result<RecordBatch, SqlError> {
+        let (mut planned, mut computed) = (Vec::new(), Computed::new());
+        for row in rows.clone() {
+            for (index, position) in maker.given.iter().enumerate() {
+                let column = &maker.table.schema.columns[*position];
+                if !values.is_plain(row, index, &column.sql_type) {
+                    let default = || column.default.as_deref().map(parse_expression);
+                    let expr = values.expression(row, index).transpose().or_else(default).transpose()?;
+                    planned.extend(expr.map(|expr| ((row, index), column, expr)));
+                }
+                if planned.len() == CELLS_PER_PLAN {
+                    computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
+                    planned.clear();
+                }
+            }
+        }
+        if !planned.is_empty() {
+            computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
+        }
+        let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
+        let columns = maker
+            .given
+            .iter()
+            .enumerate()
+            .map(|(index, position)| cells.column(index, &maker.table.schema.columns[*position]));
+        maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
+    }
+
+    async fn compute(
+        &self,
+        writer: &TableWriter,
+        cells: &[((usize, usize), &Column, ast::Expr)],
+        parameters: &[ScalarValue],
+    ) -> Result<Computed, SqlError> {
+        let (planning, schema, types) = (self.planning(&writer.catalog), DFSchema::empty(), types_of(parameters));
+        let mut exprs = Vec::with_capacity(cells.len());
+        for (_, column, expr) in cells {
+            let expr = read_by(planning.expression(expr, &schema, &types)?, column);
+            let expr = assign(expr, &schema, &column.name, &column.sql_type, &planning.environment().format)?;
+            exprs.push(expr.alias(format!("c{}", exprs.len())));
+        }
+        let row = self.evaluate_row(&planning, exprs, parameters, &writer.cancel).await?;
+        cells
+            .iter()
+            .zip(row.columns())
+            .map(|((place, ..), array)| Ok((*place, ScalarValue::try_from_array(array, 0)?)))
+            .collect()
+    }
+
+    async fn evaluate_row(
+        &self,
+        planning: &Planning<'_>,
+        exprs: Vec<Expr>,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<RecordBatch, SqlError> {
+        let plan = one_row(exprs)?;
+        check_parameters(&plan, parameters)?;
+        let plan = planning.optimize(planning.analyze(bind(plan, parameters)?)?)?;
+        let plan = self.physical(&plan, cancel).await?;
+        let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
+        let batches = cancellable(cancel, collect(plan, tasks)).await?;
+        let row = batches.into_iter().find(|batch| batch.num_rows() == 1);
+        row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))
+    }
+}
+
+struct Cells<'a> {
+    values: &'a Values,
+    rows: Range<usize>,
+    computed: Computed,
+    parameters: &'a [ScalarValue],
+    format: Format,
+}
+
+impl Cells<'_> {
+    fn column(&self, index: usize, column: &Column) -> Result<ArrayRef, SqlError> {
+        // Lengths are checked when the row is built.
+        let read_as = match &column.sql_type {
+            SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
+            other => other,
+        };
+        let mut builder = ColumnBuilder::new(read_as, self.rows.len());
+        // Values that are not read from a text, and their rows.
+        let (mut scalars, mut places) = (Vec::new(), Vec::new());
+        for (place, row) in self.rows.clone().enumerate() {
+            let scalar = match (self.computed.get(&(row, index)), self.values.cell(row, index)) {
+                (Some(value), _) => value.clone(),
+                (None, Cell::Parameter(number)) => parameter_for(self.parameters, *number, column, &self.format)?,
+                (None, cell) => {
+                    self.push(cell, column, &mut builder)?;
+                    continue;
+                }
+            };
+            builder.push_null();
+            scalars.push(scalar);
+            places.push(place);
+        }
+        if scalars.is_empty() {
+            return Ok(builder.finish());
+        }
+        let others = ScalarValue::iter_to_array(scalars)?;
+        if others.len() == self.rows.len() {
+            return Ok(others);
+        }
+        let mut order: Vec<_> = (0..self.rows.len()).map(|place| (0, place)).collect();
+        places.into_iter().enumerate().for_each(|(at, place)| order[place] = (1, at));
+        Ok(arrow::compute::interleave(&[&builder.finish(), &others], &order)?)
+    }
+
+    fn push(&self, cell: &Cell, column: &Column, builder: &mut ColumnBuilder) -> Result<(), SqlError> {
+        match cell {
+            Cell::Text(text) | Cell::Number(text) => {
+                let text = self.values.text(text);
+                let text = column.modifier.map_or(Cow::Borrowed(text), |modifier| modifier.with_unit(text));
+                builder.push_text(text.as_bytes(), &self.format)?;
+            }
+            Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
+            _ => builder.push_null(),
+        }
+        Ok(())
+    }
+}
+
+/// A parameter as a value of a column's type.
+fn parameter_for(
+    parameters: &[ScalarValue],
+    number: usize,
+    column: &Column,
+    format: &Format,
+) -> Result<ScalarValue, SqlError> {
+    let value = parameters.get(number - 1);
+    let value = value.ok_or_else(|| SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}")))?;
+    // Drivers declare the smallest type that holds an integer.
+    Ok(match (value, &column.sql_type) {
+        (ScalarValue::Int16(value), SqlType::Int4) => ScalarValue::Int32(value.map(Into::into)),
+        (ScalarValue::Int16(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
+        (ScalarValue::Int32(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
+        (ScalarValue::Int16(value), SqlType::Float8) => ScalarValue::Float64(value.map(Into::into)),
+        (value, wanted) if value.data_type() == wanted.arrow() => value.clone(),
+        (value, wanted) => cast_value(value, wanted, format).map_err(|_| {
+            SqlError::new(
+                DATATYPE_MISMATCH,
+                format!("column \"{}\" is of type {wanted} but parameter ${number} is not of that type", column.name),
+            )
+        })?,
+    })
+}
+
+/// Whether the values call a user's routine. Such a statement cannot share a snapshot or a batch with others.
+pub(crate) fn calls_code(catalog: &StatementCatalog, values: &Values) -> bool {
+    let is_routine = |name: &str| catalog.has_routine(name);
+    let mut cells = (0..values.rows).flat_map(|row| (0..values.width).map(move |column| values.cell(row, column)));
+    cells.any(|cell| matches!(cell, Cell::Expression(expr) if calls_any(expr.as_ref(), &is_routine)))
+}

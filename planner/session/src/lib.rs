@@ -1,0 +1,24 @@
+//! Runs statements. A [`Session`] gets texts and parameters from a door of the gateway, and `dispatch` hands each
+//! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. These five use one another: DDL runs an
+//! UPDATE, which fires triggers, which run DDL. This crate knows no wire protocol.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod plan_cache;
+pub mod context;
+pub mod stream;
+mod statement_snapshot;
+mod dml;
+pub mod session;
+mod transaction;
+mod query;
+mod ddl;
+mod routines;
+mod settings;
+mod dispatch;
+mod audit;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use session::{Prepared, Session, TransactionStatus};

@@ -1,0 +1,391 @@
+//! Caches plans between statements. A dashboard repeats the same queries with other times and hosts. A gateway caches
+//! their generic plans ([`Template`]), and binds those for each statement.
+//!
+//! A plan is found by the shape of the text, by the constants that are not plan parameters, and by the session's
+//! settings that affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own
+//! catalog view. A failure within the cache is not an error: the statement is then planned without it.
+
+mod bound_expressions;
+pub(crate) mod generic_scan;
+mod bind;
+mod template;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use arrow::array::Array;
+use datafusion::scalar::ScalarValue;
+use meridian_pgtypes::ByteaOutput;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::generic_plan::Number;
+use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_proto::SqlType;
+
+pub(crate) use self::template::{Asked, Shape, Tables, Template};
+
+/// Maximum number of cached shapes.
+const SHAPES_MAX: usize = 500;
+/// Maximum number of plans for one shape. They differ by settings, or by constants that are not plan parameters.
+const TEMPLATES_PER_SHAPE_MAX: usize = 20;
+/// Maximum size of all plans and their keys. [`Template::size_bytes`] estimates the size of a plan.
+const BYTES_MAX: usize = 64 << 20;
+/// Maximum size of the key that distinguishes plans of one shape. A statement with larger constants or parameters is
+/// planned each time.
+const KEY_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of remembered texts that occurred once. Each takes 8 bytes in two collections.
+const SEEN_MAX: usize = 4096;
+/// Number of failures after which no more plans of a shape are cached.
+const FAILURES_MAX: u8 = 3;
+
+/// The plan cache of a gateway.
+#[derive(Default)]
+pub struct PlanCache {
+    state: RwLock<State>,
+    hasher: RandomState,
+    clock: AtomicU64,
+    hits: AtomicU64,
+    misses: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    shapes: HashMap<Box<str>, Known>,
+    bytes: usize,
+    seen: Seen,
+}
+
+/// A shape that has occurred more than once.
+#[derive(Default)]
+struct Known {
+    /// Plan parameters of the shape; `None` if it was never planned with plan parameters.
+    shape: Option<Arc<Shape>>,
+    templates: HashMap<Box<[u8]>, Kept>,
+    /// Descriptions of prepared statements. They are evicted with the shape.
+    descriptions: HashMap<Box<[u8]>, Arc<Description>>,
+    failures: u8,
+    used: AtomicU64,
+}
+
+struct Kept {
+    template: Arc<Template>,
+    used: AtomicU64,
+}
+
+/// The most recent hashes of statements.
+#[derive(Default)]
+struct Seen {
+    set: HashSet<u64>,
+    order: VecDeque<u64>,
+}
+
+/// The types that a client is told for a prepared statement.
+#[derive(Clone, Debug)]
+pub(crate) struct Description {
+    pub tables: Tables,
+    pub parameters: Vec<SqlType>,
+    pub columns: Vec<OutputColumn>,
+}
+
+/// The result of a lookup.
+pub(crate) enum Lookup {
+    Kept(Arc<Template>),
+    /// The statement recurs, but has no valid plan yet. It should get one.
+    Worth,
+    New,
+}
+
+/// Statistics since the gateway started, and the current size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PlanCacheFigures {
+    /// Number of statements that used a cached plan.
+    pub hits: u64,
+    /// Number of cacheable statements without a cached plan.
+    pub misses: u64,
+    pub templates: u64,
+    pub bytes: u64,
+}
+
+impl PlanCache {
+    /// Whether there are plans of this shape. If so, the text need not be parsed.
+    pub(crate) fn has_plans_of(&self, fingerprint: &Fingerprint) -> bool {
+        self.read().shapes.get(fingerprint.shape()).is_some_and(|known| !known.templates.is_empty())
+    }
+
+    pub(crate) fn find(&self, asked: &Asked) -> Lookup {
+        let found = self.look(asked);
+        let counter = if matches!(found, Lookup::Kept(_)) { &self.hits } else { &self.misses };
+        counter.fetch_add(1, Ordering::Relaxed);
+        found
+    }
+
+    fn look(&self, asked: &Asked) -> Lookup {
+        let now = self.clock.fetch_add(1, Ordering::Relaxed);
+        let key = {
+            let state = self.read();
+            let Some(known) = state.shapes.get(asked.fingerprint.shape()) else {
+                drop(state);
+                return self.see(asked.fingerprint.shape().as_bytes(), &[]);
+            };
+            known.used.store(now, Ordering::Relaxed);
+            if known.failures >= FAILURES_MAX {
+                return Lookup::New;
+            }
+            let Some(shape) = &known.shape else { return Lookup::Worth };
+            let Some(key) = key_of_values(shape, asked) else { return Lookup::New };
+            if let Some(kept) = known.templates.get(key.as_slice()) {
+                kept.used.store(now, Ordering::Relaxed);
+                return if kept.template.holds(asked.catalog) {
+                    Lookup::Kept(Arc::clone(&kept.template))
+                } else {
+                    Lookup::Worth
+                };
+            }
+            key
+        };
+        self.see(asked.fingerprint.shape().as_bytes(), &key)
+    }
+
+    /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
+    fn see(&self, shape: &[u8], key: &[u8]) -> Lookup {
+        let hash = self.hasher.hash_one((shape, key));
+        if self.write().seen.insert(hash) { Lookup::New } else { Lookup::Worth }
+    }
+
+    /// Caches a plan, and replaces an older one with the same key.
+    pub(crate) fn keep(&self, asked: &Asked, shape: Shape, template: &Arc<Template>) {
+        let Some(key) = key_of_values(&shape, asked) else { return };
+        let now = self.clock.fetch_add(1, Ordering::Relaxed);
+        self.write().change(asked.fingerprint.shape(), now, |known| {
+            if known.shape.as_deref() != Some(&shape) {
+                *known = Known { shape: Some(Arc::new(shape)), ..Known::default() };
+            }
+            known.failures = 0;
+            let kept = Kept { template: Arc::clone(template), used: AtomicU64::new(now) };
+            known.templates.insert(key.into(), kept);
+            if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {
+                known.drop_oldest();
+            }
+        });
+    }
+
+    /// The cached description of a prepared statement with these declared types of parameters.
+    pub(crate) fn find_description(
+        &self,
+        fingerprint: &Fingerprint,
+        declared: &[Option<SqlType>],
+        environment: &Environment,
+        catalog: &StatementCatalog,
+    ) -> Option<Arc<Description>> {
+        let state = self.read();
+        let known = state.shapes.get(fingerprint.shape())?;
+        let key = key_of_types(known.shape.as_ref()?, fingerprint, declared, environment, catalog)?;
+        let found = known.descriptions.get(key.as_slice())?;
+        found.tables.hold(catalog).then(|| Arc::clone(found))
+    }
+
+    /// Caches a description if its shape is cached.
+    pub(crate) fn keep_description(
+        &self,
+        fingerprint: &Fingerprint,
+        declared: &[Option<SqlType>],
+        environment: &Environment,
+        catalog: &StatementCatalog,
+        description: Description,
+    ) {
+        let now = self.clock.fetch_add(1, Ordering::Relaxed);
+        let mut state = self.write();
+        let shape = state.shapes.get(fingerprint.shape()).and_then(|known| known.shape.clone());
+        let key = shape.and_then(|shape| key_of_types(&shape, fingerprint, declared, environment, catalog));
+        let Some(key) = key else { return };
+        state.change(fingerprint.shape(), now, |known| {
+            if known.descriptions.len() >= TEMPLATES_PER_SHAPE_MAX {
+                known.descriptions.clear();
+            }
+            known.descriptions.insert(key.into(), Arc::new(description));
+        });
+    }
+
+    /// Notes that a plan could not be created or bound, although the statement itself could be planned.
+    pub(crate) fn note_failure(&self, asked: &Asked) {
+        let now = self.clock.fetch_add(1, Ordering::Relaxed);
+        self.write().change(asked.fingerprint.shape(), now, |known| {
+            known.failures = known.failures.saturating_add(1);
+            if known.failures >= FAILURES_MAX {
+                *known = Known { failures: known.failures, ..Known::default() };
+            }
+        });
+    }
+
+    pub fn figures(&self) -> PlanCacheFigures {
+        let state = self.read();
+        let templates = state.shapes.values().map(|known| known.templates.len() as u64).sum();
+        let bytes = state.bytes as u64;
+        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        PlanCacheFigures { hits: of(&self.hits), misses: of(&self.misses), templates, bytes }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Changes the entry of a shape. Then evicts the least recently used shapes until all limits hold.
+    fn change(&mut self, shape: &str, now: u64, change: impl FnOnce(&mut Known)) {
+        let mut known = self.remove(shape).unwrap_or_default();
+        change(&mut known);
+        known.used = AtomicU64::new(now);
+        self.bytes += known.size_bytes(shape);
+        self.shapes.insert(shape.into(), known);
+        while self.shapes.len() > SHAPES_MAX || self.bytes > BYTES_MAX {
+            let oldest = self.shapes.iter().min_by_key(|(_, known)| known.used.load(Ordering::Relaxed));
+            let Some(shape) = oldest.map(|(shape, _)| shape.clone()) else { return };
+            self.remove(&shape);
+        }
+    }
+
+    fn remove(&mut self, shape: &str) -> Option<Known> {
+        let known = self.shapes.remove(shape)?;
+        self.bytes -= known.size_bytes(shape);
+        Some(known)
+    }
+}
+
+impl Known {
+    fn drop_oldest(&mut self) {
+        let oldest = self.templates.iter().min_by_key(|(_, kept)| kept.used.load(Ordering::Relaxed));
+        if let Some(key) = oldest.map(|(key, _)| key.clone()) {
+            self.templates.remove(&key);
+        }
+    }
+
+    fn size_bytes(&self, shape: &str) -> usize {
+        let templates = self.templates.iter().map(|(key, kept)| key.len() + kept.template.size_bytes());
+        let descriptions = self.descriptions.iter().map(|(key, description)| key.len() + description.size_bytes());
+        shape.len() + size_of::<Self>() + templates.chain(descriptions).sum::<usize>()
+    }
+}
+
+impl Description {
+    /// Estimated size.
+    fn size_bytes(&self) -> usize {
+        let names: usize = self.columns.iter().map(|column| column.name.len()).sum();
+        size_of::<Self>() + names + size_of_val(&self.columns[..]) + size_of_val(&self.parameters[..])
+    }
+}
+
+impl Seen {
+    /// Adds a hash. Returns whether it is new.
+    fn insert(&mut self, hash: u64) -> bool {
+        if !self.set.insert(hash) {
+            return false;
+        }
+        self.order.push_back(hash);
+        if self.order.len() > SEEN_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.set.remove(&oldest);
+        }
+        true
+    }
+}
+
+/// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
+fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
+    let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
+    for (index, parameter) in asked.parameters.iter().enumerate() {
+        if !shape.is_generic_parameter(index) {
+            push_value(&mut key, parameter)?;
+        } else if parameter.is_null() {
+            // The plan depends on whether a value is NULL.
+            return None;
+        } else {
+            push_text(&mut key, &parameter.data_type().to_string());
+        }
+    }
+    (key.len() <= KEY_BYTES_MAX).then_some(key)
+}
+
+/// The key of a prepared statement's description, with declared types instead of parameter values.
+fn key_of_types(
+    shape: &Shape,
+    fingerprint: &Fingerprint,
+    declared: &[Option<SqlType>],
+    environment: &Environment,
+    catalog: &StatementCatalog,
+) -> Option<Vec<u8>> {
+    let mut key = key_of_constants(shape, fingerprint, environment, catalog)?;
+    for sql_type in declared {
+        push_text(&mut key, &sql_type.as_ref().map(ToString::to_string).unwrap_or_default());
+    }
+    (key.len() <= KEY_BYTES_MAX).then_some(key)
+}
+
+fn key_of_constants(
+    shape: &Shape,
+    fingerprint: &Fingerprint,
+    environment: &Environment,
+    catalog: &StatementCatalog,
+) -> Option<Vec<u8>> {
+    let mut key = Vec::with_capacity(64);
+    let format = &environment.format;
+    push_text(&mut key, format.time_zone.name());
+    key.extend([format.date_style.form as u8, format.date_style.order as u8]);
+    key.extend(format.extra_float_digits.to_le_bytes());
+    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves];
+    catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
+    key.extend(flags.map(u8::from));
+    for (index, constant) in fingerprint.constants().iter().enumerate() {
+        match (shape.is_generic_constant(index), constant.is_text) {
+            (true, true) => {}
+            (true, false) => match Number::of(fingerprint.written(index))? {
+                Number::Int4 => key.push(1),
+                Number::Int8 => key.push(2),
+                Number::Numeric(precision, scale) => key.extend([3, precision, scale as u8]),
+            },
+            (false, _) => push_text(&mut key, fingerprint.written(index)),
+        }
+    }
+    Some(key)
+}
+
+/// Appends a value to a key. `None` if a text does not identify the value.
+fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
+    push_text(key, &value.data_type().to_string());
+    match value {
+        // Elements are appended one by one. A list's text does not distinguish NULL from an empty element, or one
+        // element with a comma from two.
+        ScalarValue::List(list) if list.is_valid(0) => {
+            let elements = list.value(0);
+            key.push(1);
+            key.extend((elements.len() as u64).to_le_bytes());
+            (0..elements.len()).try_for_each(|row| push_value(key, &ScalarValue::try_from_array(&elements, row).ok()?))
+        }
+        value if value.is_null() => {
+            key.push(0);
+            Some(())
+        }
+        value if value.data_type().is_nested() => None,
+        value => {
+            key.push(1);
+            push_text(key, &format!("{value:?}"));
+            Some(())
+        }
+    }
+}
+
+fn push_text(key: &mut Vec<u8>, text: &str) {
+    key.extend((text.len() as u64).to_le_bytes());
+    key.extend_from_slice(text.as_bytes());
+}

@@ -1,0 +1,269 @@
+//! Scans of cached plans. They know the table and their predicates with plan parameters, but nothing of a single
+//! statement: no chunks, no nodes, no snapshot. Each statement adds these from its own catalog view.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{Expr, ScalarUDF, TableProviderFilterPushDown, TableType};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
+use meridian_fragment::{ChunkScanExec, operator_methods};
+use meridian_planner_base::at_once::scan_at_once;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Relations;
+use meridian_planner_logical::set_function::SetCall;
+use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
+use meridian_planner_syntax::name::Name;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::View;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+
+use super::bound_expressions::bound;
+
+/// Values and table reader with which a statement binds a cached plan.
+#[derive(Debug)]
+pub(crate) struct Bindings {
+    /// Values of the plan parameters, by number.
+    pub values: Vec<ScalarValue>,
+    pub reader: TableReader,
+}
+
+/// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
+/// statement.
+pub(crate) struct GenericCatalog<'a> {
+    catalog: &'a StatementCatalog,
+    found: Mutex<Vec<(Name, Arc<Table>)>>,
+}
+
+impl<'a> GenericCatalog<'a> {
+    pub(crate) fn new(catalog: &'a StatementCatalog) -> Self {
+        Self { catalog, found: Mutex::default() }
+    }
+
+    /// All tables that the plan uses, by the names in the query.
+    pub(crate) fn into_found(self) -> Vec<(Name, Arc<Table>)> {
+        self.found.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Relations for GenericCatalog<'_> {
+    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+        self.catalog.check_read(schema, name)
+    }
+
+    fn of_owner(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
+        None
+    }
+
+    fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
+        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        let table = self.catalog.resolve(&name)?;
+        // A plan contains the labels of enum types, which may change without the table.
+        if table.schema.columns.iter().any(|column| column.modifier.and_then(Modifier::enum_oid).is_some()) {
+            return None;
+        }
+        let schema = table.schema.arrow();
+        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        if !found.iter().any(|(known, _)| *known == name) {
+            found.push((name, Arc::clone(&table)));
+        }
+        Some(Arc::new(GenericTable { table, schema }))
+    }
+
+    fn is_hypertable(&self, name: &Name) -> bool {
+        self.catalog.is_hypertable(name)
+    }
+
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
+        Ok(None)
+    }
+
+    fn function(&self, _name: &str, _environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+        None
+    }
+
+    fn table_function(&self, _name: &str) -> Option<Arc<dyn TableProvider>> {
+        None
+    }
+
+    fn objects(&self) -> Arc<dyn Objects> {
+        Arc::new(Unnamed)
+    }
+
+    fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
+        Err(SqlError::new(INTERNAL_ERROR, format!("{relation} is looked at by one statement")))
+    }
+
+    fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Err(SqlError::new(INTERNAL_ERROR, format!("the rows of {} are those of one statement", call.function.name())))
+    }
+}
+
+/// Refuses to look up objects. Their OIDs and names may change while a plan is cached.
+#[derive(Debug)]
+struct Unnamed;
+
+impl Objects for Unnamed {
+    fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
+        Err(SqlError::new(INTERNAL_ERROR, format!("{} {name} is looked up by one statement", catalog_type.name())))
+    }
+
+    fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
+        Err(SqlError::new(INTERNAL_ERROR, format!("{} {oid} is named by one statement", catalog_type.name())))
+    }
+}
+
+#[derive(Debug)]
+struct GenericTable {
+    table: Arc<Table>,
+    schema: SchemaRef,
+}
+
+impl TableProvider for GenericTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    scan_at_once!(plan_scan);
+}
+
+impl GenericTable {
+    fn plan_scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        // Plans for one partition differ from plans for several. The first statement determines the number.
+        let Some(bindings) = state.config().get_extension::<Bindings>() else {
+            return internal_err!("a plan that is kept is made without a filling");
+        };
+        let predicates = predicates(state, &self.schema, filters)?;
+        let leaf = leaf_of(&self.table, &self.schema, projection)?;
+        let table = Arc::clone(&self.table);
+        let scan = GenericScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
+        let partitions = scan.partitions_for(&bindings)?;
+        Ok(Arc::new(scan.with_partitions(partitions)))
+    }
+}
+
+/// The leaf of a cached plan. It must be bound before the plan can run.
+#[derive(Clone, Debug)]
+pub(crate) struct GenericScanExec {
+    table: Arc<Table>,
+    leaf: Arc<ChunkScanExec>,
+    /// Filters over all columns of the table.
+    predicates: Vec<Arc<dyn PhysicalExpr>>,
+    /// Number of rows that suffice from each partition.
+    fetch: Option<usize>,
+    properties: Arc<PlanProperties>,
+}
+
+impl GenericScanExec {
+    fn new(
+        table: Arc<Table>,
+        leaf: ChunkScanExec,
+        predicates: Vec<Arc<dyn PhysicalExpr>>,
+        fetch: Option<usize>,
+    ) -> Self {
+        let properties = Arc::clone(leaf.properties());
+        Self { table, leaf: Arc::new(leaf), predicates, fetch, properties }
+    }
+
+    fn with_partitions(self, partitions: usize) -> Self {
+        let properties = PlanProperties::new(
+            self.leaf.properties().equivalence_properties().clone(),
+            Partitioning::UnknownPartitioning(partitions),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        )
+        .with_scheduling_type(SchedulingType::Cooperative);
+        Self { properties: Arc::new(properties), ..self }
+    }
+
+    fn partitions(&self) -> usize {
+        self.properties.output_partitioning().partition_count()
+    }
+
+    fn bound_predicates(&self, bindings: &Bindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+        let schema = self.leaf.table_schema();
+        self.predicates.iter().map(|predicate| bound(predicate, &bindings.values, schema)).collect()
+    }
+
+    fn partitions_for(&self, bindings: &Bindings) -> Result<usize> {
+        let predicates = self.bound_predicates(bindings)?;
+        let (_, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
+        // A scan without chunks has one empty partition.
+        Ok(targets.targets.len().max(1))
+    }
+
+    /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
+    pub(crate) fn bind(&self, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let predicates = self.bound_predicates(bindings)?;
+        let (leaf, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
+        if targets.targets.len().max(1) != self.partitions() {
+            return Ok(None);
+        }
+        bindings.reader.scan(&self.table, leaf, targets, self.fetch).map(Some)
+    }
+}
+
+impl DisplayAs for GenericScanExec {
+    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OpenScanExec: table={}, partitions={}", self.table.name, self.partitions())
+    }
+}
+
+impl ExecutionPlan for GenericScanExec {
+    operator_methods!(leaf);
+
+    fn name(&self) -> &'static str {
+        "GenericScanExec"
+    }
+
+    fn schema(&self) -> SchemaRef {
+        self.leaf.schema()
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn execute(&self, _partition: usize, _context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        internal_err!("a plan that is kept was not filled")
+    }
+
+    fn supports_limit_pushdown(&self) -> bool {
+        false
+    }
+
+    fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn ExecutionPlan>> {
+        let limit = limit?;
+        let fetch = Some(self.fetch.map_or(limit, |fetch| fetch.min(limit)));
+        Some(Arc::new(Self { fetch, ..self.clone() }))
+    }
+
+    fn fetch(&self) -> Option<usize> {
+        self.fetch
+    }
+}

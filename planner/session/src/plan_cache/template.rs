@@ -1,0 +1,328 @@
+//! A generic plan. It contains nothing of the statement for which it was made: no snapshot, no catalog view, no
+//! locations of chunks, no cancellation token.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::{Result, ScalarValue, plan_err};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::expr::{InList, ScalarFunction};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
+use datafusion::sql::sqlparser::ast;
+use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::functions::convert::reads_times;
+use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::types::comparisons::known_type;
+use meridian_planner_physical::rules::first_rows::first_rows;
+use meridian_planner_physical::rules::push_down::for_shards;
+use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+
+use super::bind::{bind, check_may_be_kept};
+use super::generic_scan::{Bindings, GenericCatalog, GenericScanExec};
+
+/// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
+const VARIANTS_MAX: usize = 8;
+/// Estimated sizes of an operator and an expression, with schema and properties, in the logical or a physical plan.
+const OPERATOR_BYTES: usize = 4 << 10;
+const EXPRESSION_BYTES: usize = 256;
+
+/// A statement that looks for its plan.
+pub(crate) struct Asked<'a> {
+    pub fingerprint: &'a Fingerprint,
+    pub parameters: &'a [ScalarValue],
+    pub environment: &'a Arc<Environment>,
+    pub catalog: &'a StatementCatalog,
+    pub base: &'a SessionState,
+}
+
+/// The constants and parameters of a text that are plan parameters of its plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    constants: BTreeSet<usize>,
+    parameters: BTreeSet<usize>,
+}
+
+impl Shape {
+    pub(crate) fn is_generic_constant(&self, index: usize) -> bool {
+        self.constants.contains(&index)
+    }
+
+    pub(crate) fn is_generic_parameter(&self, index: usize) -> bool {
+        self.parameters.contains(&index)
+    }
+}
+
+/// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tables(pub Vec<(Name, Arc<Table>)>);
+
+impl Tables {
+    /// Whether the names still refer to the same, unchanged tables.
+    pub(crate) fn hold(&self, catalog: &StatementCatalog) -> bool {
+        self.0.iter().all(|(name, table)| match catalog.resolve(name) {
+            Some(now) => {
+                (Arc::ptr_eq(&now, table) || now == *table) && catalog.check_table(&now, Privileges::SELECT).is_ok()
+            }
+            _ => false,
+        })
+    }
+}
+
+pub(crate) struct Template {
+    tables: Tables,
+    columns: Vec<OutputColumn>,
+    plan_parameters: Vec<PlanParameter>,
+    /// Optimized logical plan.
+    logical: LogicalPlan,
+    /// Physical plans, the most recently used one first.
+    variants: Mutex<Vec<Arc<dyn ExecutionPlan>>>,
+    size_bytes: usize,
+}
+
+impl Template {
+    /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
+    pub(crate) fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
+        // Parsed from the query's own text. Within a longer statement, its constants have other positions.
+        let tree = parse_query_text(asked.fingerprint.text())?;
+        let mut held = BTreeSet::new();
+        // The second attempt keeps constants whose types cannot be found from their texts alone.
+        for _ in 0..2 {
+            match attempt(asked, &tree, &held)? {
+                Attempt::Made(made) => return Ok(*made),
+                Attempt::Unfit(unfit) => held.extend(unfit),
+            }
+        }
+        Err(not_kept("constants without a type"))
+    }
+
+    /// Whether the template is still valid for a statement.
+    pub(crate) fn holds(&self, catalog: &StatementCatalog) -> bool {
+        self.tables.hold(catalog)
+    }
+
+    pub(crate) fn columns(&self) -> &[OutputColumn] {
+        &self.columns
+    }
+
+    /// The plan for one statement.
+    pub(crate) async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let value = |plan_parameter: &PlanParameter| {
+            plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
+        };
+        let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
+        let bindings = Bindings { values, reader: asked.catalog.reader() };
+        for (index, variant) in self.variants().into_iter().enumerate() {
+            if let Some(plan) = bind(&variant, &bindings)? {
+                if index > 0 {
+                    self.put_first(variant);
+                }
+                return Ok(plan);
+            }
+        }
+        let bindings = Arc::new(bindings);
+        let variant = self.variant(asked, &bindings).await?;
+        let plan = bind(&variant, &bindings)?.ok_or_else(|| not_kept("partitions that change"))?;
+        self.put_first(variant);
+        Ok(plan)
+    }
+
+    fn variants(&self) -> Vec<Arc<dyn ExecutionPlan>> {
+        self.variants.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn put_first(&self, variant: Arc<dyn ExecutionPlan>) {
+        let mut variants = self.variants.lock().unwrap_or_else(PoisonError::into_inner);
+        variants.retain(|known| !Arc::ptr_eq(known, &variant));
+        variants.insert(0, variant);
+        variants.truncate(VARIANTS_MAX);
+    }
+
+    /// Creates a physical plan for the numbers of partitions that this statement has.
+    async fn variant(&self, asked: &Asked<'_>, bindings: &Arc<Bindings>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let base = asked.base;
+        let mut state = base.clone();
+        state.config_mut().set_extension(Arc::clone(bindings));
+        let mut plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
+        // If all rows come from one shard, distributing them over partitions only to merge them again is useless.
+        if let [1] = partitions_of_scans(&plan)?[..] {
+            state.config_mut().options_mut().execution.target_partitions = 1;
+            plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
+        }
+        if asked.catalog.leaves {
+            plan = first_rows(plan)?;
+        }
+        check_may_be_kept(&plan)?;
+        Ok(with_filters_for_shards(plan)?)
+    }
+
+    /// Estimated size of the template and all its physical plans.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+}
+
+/// Prepares filters directly above scans for shards, since they will move into fragments unchanged.
+fn with_filters_for_shards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let changed = plan.transform_up(|plan| {
+        let is_above_scan = matches!(&plan.children()[..], [child] if child.is::<GenericScanExec>());
+        if is_above_scan { for_shards(&plan).map(Transformed::yes) } else { Ok(Transformed::no(plan)) }
+    });
+    changed.data()
+}
+
+fn partitions_of_scans(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
+    let mut partitions = Vec::new();
+    plan.apply(|plan| {
+        if plan.is::<GenericScanExec>() {
+            partitions.push(plan.output_partitioning().partition_count());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(partitions)
+}
+
+enum Attempt {
+    Made(Box<(Shape, Template)>),
+    /// Constants that must be part of the plan.
+    Unfit(BTreeSet<usize>),
+}
+
+fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
+    let mut tree = tree.clone();
+    let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, held)
+        .ok_or_else(|| not_kept("constants that are not found again"))?;
+    let shape = Shape {
+        constants: generic.generic_constants().collect(),
+        parameters: generic.generic_parameters().iter().copied().collect(),
+    };
+    check_clock_words(asked, &shape)?;
+    let catalog = GenericCatalog::new(asked.catalog);
+    let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog)
+        .with_plan_parameters(&generic, asked.parameters.len());
+    let known: Vec<_> = asked.parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
+    let generic_plan = generic.finish(planning.query(&tree, &generic.types(&known))?)?;
+    if !generic_plan.unfit.is_empty() {
+        return Ok(Attempt::Unfit(generic_plan.unfit));
+    }
+    check_texts(&generic_plan.plan)?;
+    let plan = planning.analyze(generic_plan.plan)?;
+    check_times(&plan)?;
+    let columns = traced_columns(&plan)?;
+    let logical = plan_parameters_as_functions(planning.optimize(plan)?)?;
+    drop(planning);
+    let size_bytes = size_of_plan(asked, &logical)?;
+    let template = Template {
+        tables: Tables(catalog.into_found()),
+        columns,
+        plan_parameters: generic_plan.plan_parameters,
+        logical,
+        variants: Mutex::default(),
+        size_bytes,
+    };
+    Ok(Attempt::Made(Box::new((shape, template))))
+}
+
+fn not_kept(why: &str) -> SqlError {
+    SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not kept"))
+}
+
+/// Refuses texts that are part of the plan and may be read as a time while planning: `today` means another day
+/// tomorrow.
+fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
+    let tells_time = |text: &str| {
+        let text = text.to_ascii_lowercase();
+        ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
+    };
+    let constants = asked.fingerprint.constants().iter().enumerate();
+    let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_generic_constant(*index));
+    let parameters = asked.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
+    let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
+    if held.any(|(index, _)| tells_time(asked.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
+        return Err(not_kept("the name of a day"));
+    }
+    Ok(())
+}
+
+/// Refuses times that are read from expressions. A concatenated text or a column may contain such a word, too.
+fn check_times(plan: &LogicalPlan) -> Result<()> {
+    let check = |expr: &Expr| match expr {
+        Expr::ScalarFunction(ScalarFunction { func, args })
+            if reads_times(func) && !matches!(args.as_slice(), [Expr::Literal(..)]) =>
+        {
+            plan_err!("a time that is read from an expression is not kept")
+        }
+        _ => Ok(TreeNodeRecursion::Continue),
+    };
+    plan.apply_nested(|plan| plan.apply_exprs(|expr| expr.apply(check)))?;
+    Ok(())
+}
+
+/// Refuses text parameters beside other types. A literal there would be read as the other type, but a plan parameter
+/// only has its own type.
+fn check_texts(plan: &LogicalPlan) -> Result<()> {
+    plan.apply_nested(|plan| {
+        let schema = merge_schema(&plan.inputs());
+        let is_text_plan_parameter = |expr: &Expr| {
+            matches!(expr, Expr::Placeholder(placeholder) if placeholder.field.as_ref().is_some_and(|field| {
+                matches!(SqlType::of_field(field), Some(SqlType::Text))
+            }))
+        };
+        let check_pair = |left: &Expr, right: &Expr| {
+            let other = match (is_text_plan_parameter(left), is_text_plan_parameter(right)) {
+                (false, true) => left,
+                (true, false) => right,
+                _ => return Ok(()),
+            };
+            match known_type(other, &schema) {
+                Some(SqlType::Text | SqlType::Varchar(_)) => Ok(()),
+                _ => plan_err!("a text beside another type is not kept"),
+            }
+        };
+        let check = |expr: &Expr| {
+            match expr {
+                Expr::BinaryExpr(BinaryExpr { left, right, .. }) => check_pair(left, right)?,
+                Expr::InList(InList { expr, list, .. }) => {
+                    list.iter().try_for_each(|item| check_pair(expr, item))?;
+                }
+                Expr::Between(between) => {
+                    check_pair(&between.expr, &between.low)?;
+                    check_pair(&between.expr, &between.high)?;
+                }
+                _ => {}
+            }
+            Ok(TreeNodeRecursion::Continue)
+        };
+        plan.apply_exprs(|expr| expr.apply(check))
+    })?;
+    Ok(())
+}
+
+fn size_of_plan(asked: &Asked, plan: &LogicalPlan) -> Result<usize> {
+    let (mut operators, mut expressions) = (0, 0);
+    plan.apply_nested(|plan| {
+        operators += 1;
+        plan.apply_exprs(|expr| {
+            expr.apply(|_| {
+                expressions += 1;
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    })?;
+    let plans = VARIANTS_MAX + 1;
+    Ok(asked.fingerprint.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
+}

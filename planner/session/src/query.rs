@@ -1,0 +1,452 @@
+//! SELECT and EXPLAIN. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
+
+pub(crate) mod cursors;
+pub(crate) mod columns;
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use futures::{StreamExt, stream};
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
+use meridian_planner_catalog::system::is_system_name;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_logical::parameters::with_places;
+use meridian_planner_logical::plan::{Planning, bind};
+use meridian_planner_physical::explain::{Measured, explain_json, explain_text};
+use meridian_planner_physical::heavy::stoppable;
+use meridian_planner_physical::rules::distribute;
+use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
+use meridian_planner_syntax::statement::{ExplainOptions, Query, Statement};
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR, UNDEFINED_PARAMETER};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use self::columns::text_column;
+use crate::plan_cache::generic_scan::GenericCatalog;
+use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
+use crate::session::Session;
+use crate::settings::texts;
+use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
+use crate::stream::{cancellable, check, collect, start};
+use crate::transaction::temporary::Temporary;
+
+/// A query that is ready to be executed.
+pub(crate) struct PlannedQuery {
+    pub columns: Vec<OutputColumn>,
+    pub plan: Arc<dyn ExecutionPlan>,
+    /// Whether the plan came from the plan cache.
+    pub was_kept: bool,
+}
+
+impl Session {
+    pub(crate) fn environment(&self) -> Arc<Environment> {
+        let statement_us = clock_us();
+        let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
+        let format = Arc::new(self.settings().format(Some(transaction_us)));
+        Arc::new(Environment {
+            settings: Arc::clone(&self.settings),
+            notices: Arc::clone(&self.notices),
+            read_only: self.is_read_only(),
+            user: self.role_name(),
+            session_user: self.settings().text("session_authorization").to_owned(),
+            database: self.database.clone(),
+            pid: self.pid,
+            locks: Arc::clone(&self.gateway.locks),
+            sequences: Arc::clone(&self.gateway.sequences),
+            format,
+            transaction_us,
+            statement_us,
+        })
+    }
+
+    /// The catalog of a statement that reads at `snapshot`.
+    pub(crate) fn statement_catalog(&self, snapshot: &StatementSnapshot) -> StatementCatalog {
+        self.catalog_of(Arc::clone(&snapshot.view), self.read_stamp(snapshot))
+    }
+
+    fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
+        let source = Arc::new(ClusterSource { cluster: self.gateway.cluster.clone(), stamp });
+        let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay().clone());
+        overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
+        overlay.results.clone_from(&self.results);
+        overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
+        let path = self.settings().text("search_path").to_owned();
+        let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
+        let search_path =
+            schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
+        self.with_code(StatementCatalog {
+            actor: self.actor(&view),
+            view: overlay.hide_chunks(view),
+            overlay: Arc::new(overlay),
+            source: Arc::clone(&source) as Arc<dyn FragmentSource>,
+            is_system_name,
+            maintenance: source,
+            database: self.database.clone(),
+            search_path,
+            is_in_view: false,
+            leaves: self.settings().is_on("meridian.enable_leaves"),
+            settings: Arc::clone(&self.settings),
+            activity: Arc::clone(&self.gateway.activity),
+            named: self.named.clone(),
+            deferred: self.transaction.as_ref().map(|open| open.deferred()),
+            is_in_block: self.is_in_block(),
+        })
+    }
+
+    /// The newest catalog that this node has. No table can be read through it.
+    pub(crate) fn current_catalog(&self) -> StatementCatalog {
+        let view = self.gateway.cluster.catalog.current();
+        let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
+        self.catalog_of(view, stamp)
+    }
+
+    /// A catalog for the analysis of a statement, not for its execution. It is the newest one that this node has, or
+    /// with `confirmed` the newest one of the cluster.
+    pub(crate) async fn describing_catalog(&mut self, confirmed: bool) -> Result<StatementCatalog, SqlError> {
+        let cluster = self.gateway.cluster.clone();
+        let mut view = cluster.catalog.current();
+        if confirmed {
+            let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
+            view = cluster.catalog.wait_for(version, meta_deadline()).await?;
+        }
+        self.check_workspaces()?;
+        let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
+        Ok(self.catalog_of(view, stamp))
+    }
+
+    /// Types of a prepared query's parameters and columns, from the plan cache if they are there.
+    pub(crate) async fn describe_prepared(
+        &mut self,
+        query: &Query,
+        known: &[Option<SqlType>],
+    ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let Some(fingerprint) = fingerprint else { return self.describe_query(query.tree()?.as_ref(), known).await };
+        let (environment, plans) = (self.environment(), &self.gateway.plans);
+        if let Some(kept) = plans.find_description(fingerprint, known, &environment, &catalog) {
+            return Ok((kept.parameters.clone(), kept.columns.clone()));
+        }
+        let tree = query.tree()?;
+        if plans.has_plans_of(fingerprint) {
+            let open = GenericCatalog::new(&catalog);
+            let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &open);
+            if let Ok((parameters, columns)) = analyse(&planning, &tree, known) {
+                drop(planning);
+                let tables = Tables(open.into_found());
+                let description = Description { tables, parameters: parameters.clone(), columns: columns.clone() };
+                plans.keep_description(fingerprint, known, &environment, &catalog, description);
+                return Ok((parameters, columns));
+            }
+        }
+        self.describe_query(&tree, known).await
+    }
+
+    pub(crate) async fn describe_query(
+        &mut self,
+        query: &ast::Query,
+        known: &[Option<SqlType>],
+    ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
+        self.describing(|session, catalog| analyse(&session.planning(catalog), query, known)).await
+    }
+
+    /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
+    /// `WHERE oid = $1`, and some send the value only as an `oid`.
+    pub fn oid_parameters(&self, query: &Query) -> Result<Vec<usize>, SqlError> {
+        let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
+        let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
+        let tree = query.tree()?;
+        let mut fields = self.planning(&catalog).query(&tree, &[])?.get_parameter_fields()?;
+        fields.retain(|_, field| field.as_deref().and_then(CatalogType::of_field) == Some(CatalogType::Oid));
+        Ok(fields.keys().filter_map(|name| name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)).collect())
+    }
+
+    /// Analyses a statement. This node's catalog may lag behind another gateway's DDL, so errors are confirmed.
+    pub(crate) async fn describing<T>(
+        &mut self,
+        analysis: impl Fn(&Self, &StatementCatalog) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        match analysis(self, &catalog) {
+            Err(error) if error.sqlstate.starts_with("42") || error.sqlstate == INVALID_TEXT_REPRESENTATION => {}
+            result => return result,
+        }
+        let catalog = self.describing_catalog(true).await?;
+        analysis(self, &catalog)
+    }
+
+    pub(crate) fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a> {
+        Planning::new(&self.gateway.base, self.environment(), catalog)
+    }
+
+    /// The catalog at a new snapshot.
+    pub(crate) async fn catalog_now(&mut self, cancel: &CancellationToken) -> Result<StatementCatalog, SqlError> {
+        let snapshot = self.statement_snapshot(cancel).await?;
+        Ok(self.statement_catalog(&snapshot))
+    }
+
+    pub(crate) async fn select(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        let schema = plan.schema();
+        let mut rows = self.start_plan(plan, None, cancel).await?.fuse();
+        match rows.next().await {
+            // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
+            Some(Err(error)) if error.sqlstate == SERIALIZATION_FAILURE => Err(error),
+            first => {
+                Ok(Outcome::Rows { columns, schema, rows: stream::iter(first).chain(rows).boxed(), tag: "SELECT" })
+            }
+        }
+    }
+
+    /// Executes CALL: runs the query that calls the procedure, and discards its rows.
+    pub(crate) async fn call(
+        &mut self,
+        query: &ast::Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let PlannedQuery { plan, .. } = self.plan_query(query, parameters, cancel).await?;
+        let mut rows = start(plan, &self.gateway, cancel)?;
+        while let Some(batch) = rows.next().await {
+            batch?;
+        }
+        Ok(Outcome::Done { tag: "CALL".to_owned() })
+    }
+
+    pub(crate) async fn plan_query(
+        &mut self,
+        query: &ast::Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<PlannedQuery, SqlError> {
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let planned = self.plan_by(&catalog, self.environment(), query, parameters, cancel).await?;
+        self.check_unclaimed(&snapshot.view)?;
+        Ok(planned)
+    }
+
+    /// Runs a plan to its end.
+    pub(crate) async fn all_rows(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        cancel: &CancellationToken,
+    ) -> Result<RecordBatch, SqlError> {
+        let schema = plan.schema();
+        Ok(collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?.0)
+    }
+
+    /// Plans a query, with a cached plan if there is one.
+    pub(crate) async fn plan_or_fill(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<PlannedQuery, SqlError> {
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let environment = self.environment();
+        // A cached plan must not depend on tables that only this transaction has created or changed.
+        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let Some(fingerprint) = fingerprint else {
+            return self.plan_by(&catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
+        };
+        let gateway = Arc::clone(&self.gateway);
+        let asked =
+            Asked { fingerprint, parameters, environment: &environment, catalog: &catalog, base: &gateway.base };
+        let has_failed = match self.plan_kept(&asked, cancel).await {
+            Ok(Some(planned)) => return Ok(planned),
+            Ok(None) => false,
+            Err(error) => {
+                debug!(error = %error, "a kept plan was not used");
+                true
+            }
+        };
+        check(cancel)?;
+        let tree = query.tree()?;
+        let planned = self.plan_by(&catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
+        if has_failed {
+            gateway.plans.note_failure(&asked);
+        }
+        Ok(planned)
+    }
+
+    pub(crate) fn keeps_plans(&self) -> bool {
+        self.settings().is_on("meridian.enable_plan_cache")
+    }
+
+    /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
+    /// planned without the cache.
+    async fn plan_kept(&self, asked: &Asked<'_>, cancel: &CancellationToken) -> Result<Option<PlannedQuery>, SqlError> {
+        let (template, new) = match self.gateway.plans.find(asked) {
+            Lookup::New => return Ok(None),
+            Lookup::Kept(template) => (template, None),
+            Lookup::Worth => {
+                let (shape, template) = Template::make(asked)?;
+                (Arc::new(template), Some(shape))
+            }
+        };
+        let plan = stoppable(cancellable(cancel, template.plan(asked)).await?, cancel)?;
+        let was_kept = new.is_none();
+        if let Some(shape) = new {
+            self.gateway.plans.keep(asked, shape, &template);
+        }
+        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_kept }))
+    }
+
+    pub(crate) async fn plan_by(
+        &self,
+        catalog: &StatementCatalog,
+        environment: Arc<Environment>,
+        query: &ast::Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<PlannedQuery, SqlError> {
+        let (plan, columns) = {
+            let planning = Planning::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
+            let plan = planning.query(query, &types_of(parameters))?;
+            check_parameters(&plan, parameters)?;
+            let plan = planning.analyze(bind(plan, parameters)?)?;
+            let columns = traced_columns(&plan)?;
+            check(cancel)?;
+            (planning.optimize(plan)?, columns)
+        };
+        check(cancel)?;
+        let plan = self.physical(&plan, cancel).await?;
+        Ok(PlannedQuery { columns, plan, was_kept: false })
+    }
+
+    pub(crate) async fn physical(
+        &self,
+        plan: &LogicalPlan,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        Ok(stoppable(self.cut_plan(plan, cancel).await?, cancel)?)
+    }
+
+    /// The physical plan with its fragments. Its joins do not watch `cancel` yet.
+    pub(crate) async fn cut_plan(
+        &self,
+        plan: &LogicalPlan,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let base = &self.gateway.base;
+        let plan = cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await?;
+        let leaves = self.settings().is_on("meridian.enable_leaves");
+        Ok(distribute(plan, leaves)?)
+    }
+
+    pub(crate) async fn explain(
+        &mut self,
+        options: ExplainOptions,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let started = Instant::now();
+        let (query, parameters) = match statement {
+            Statement::Query(query) => (query.clone(), parameters.to_vec()),
+            Statement::Execute { name, arguments } => {
+                let prepared = self.find_prepared(name)?;
+                if matches!(prepared.statement, Statement::Change(_)) {
+                    let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
+                    let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
+                    return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
+                }
+                let Statement::Query(query) = &prepared.statement else {
+                    return Err(SqlError::unsupported("EXPLAIN of this statement is not supported"));
+                };
+                (query.clone(), self.evaluate_arguments(name, arguments, &prepared.parameters)?)
+            }
+            Statement::Change(change) => {
+                return Box::pin(self.explain_change(options, change, parameters, cancel)).await;
+            }
+            Statement::Insert(_) => return Err(SqlError::unsupported("EXPLAIN INSERT is not supported")),
+            Statement::Refused(error) => return Err(error.clone()),
+            _ => return Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
+        };
+        let PlannedQuery { plan, was_kept, .. } = self.plan_or_fill(&query, &parameters, cancel).await?;
+        let planned = started.elapsed();
+        let mut measured = None;
+        if options.analyze {
+            let began = Instant::now();
+            let mut rows = self.start_plan(Arc::clone(&plan), None, cancel).await?;
+            while let Some(batch) = rows.next().await {
+                batch?;
+            }
+            measured = Some(Measured { planning: planned, execution: began.elapsed() });
+        }
+        let view = self.gateway.cluster.catalog.current();
+        let lines = if options.json {
+            vec![explain_json(plan.as_ref(), &view, was_kept, measured.as_ref())]
+        } else {
+            explain_text(plan.as_ref(), &view, was_kept, measured.as_ref())
+        };
+        texts(vec![text_column("QUERY PLAN")], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
+    }
+
+    /// Evaluates the arguments of `EXECUTE name(...)`.
+    pub(crate) fn evaluate_arguments(
+        &self,
+        name: &str,
+        arguments: &[ast::Expr],
+        types: &[SqlType],
+    ) -> Result<Vec<ScalarValue>, SqlError> {
+        if arguments.len() != types.len() {
+            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+            let detail = format!("Expected {} parameters but got {}.", types.len(), arguments.len());
+            return Err(SqlError::new(SYNTAX_ERROR, message).with_detail(detail));
+        }
+        let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
+        let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
+        let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
+        let evaluate =
+            |(expr, sql_type): (&ast::Expr, &SqlType)| crate::dml::rows::constant_of(&planning, expr, sql_type);
+        arguments.iter().zip(types).map(evaluate).collect()
+    }
+}
+
+pub(crate) fn analyse(
+    planning: &Planning,
+    query: &ast::Query,
+    known: &[Option<SqlType>],
+) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
+    let known = with_places(query, known);
+    let plan = planning.query(query, &known)?;
+    let parameters = planning.parameter_types(&plan, &known)?;
+    // Planned again, since columns may get their types from parameters.
+    let typed: Vec<_> = parameters.iter().cloned().map(Some).collect();
+    let plan = if parameters.is_empty() { plan } else { planning.query(query, &typed)? };
+    let plan = planning.analyze(plan)?;
+    Ok((parameters, traced_columns(&plan)?))
+}
+
+pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {
+    parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect()
+}
+
+/// Fails with 42P02 if a parameter has no value.
+pub(crate) fn check_parameters(plan: &LogicalPlan, parameters: &[ScalarValue]) -> Result<(), SqlError> {
+    let number = |name: &String| name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
+    match plan.get_parameter_names()?.iter().filter_map(number).find(|number| *number > parameters.len()) {
+        Some(number) => Err(SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,244 @@
+//! The rows of one cursor. They are read from the query on demand, and kept if the cursor can move backwards.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use futures::StreamExt;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_syntax::statement::Direction;
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Way;
+
+pub(super) struct CursorRows {
+    /// Stream of the query's rows; `None` when all are read.
+    source: Option<RowStream>,
+    /// Kept batches, none of them empty, each with the number of its first row, counted from 1.
+    kept: VecDeque<(i64, RecordBatch)>,
+    /// Number of rows read so far.
+    read: i64,
+    /// Number of the current row: 0 before the first, `read + 1` after the last.
+    place: i64,
+    /// Whether rows are kept after the cursor has passed them.
+    scrolls: bool,
+    /// Memory of all kept rows.
+    memory: MemoryReservation,
+    /// Cancels the query when the cursor is closed.
+    _stop: DropGuard,
+}
+
+impl CursorRows {
+    pub(super) fn new(source: RowStream, stop: CancellationToken, scrolls: bool, pool: &Arc<dyn MemoryPool>) -> Self {
+        Self {
+            source: Some(source),
+            kept: VecDeque::new(),
+            read: 0,
+            place: 0,
+            scrolls,
+            memory: MemoryConsumer::new("cursor").register(pool),
+            _stop: stop.drop_guard(),
+        }
+    }
+
+    /// Reads all remaining rows, so that the query ends.
+    pub(super) async fn hold(&mut self) -> Result<(), SqlError> {
+        while self.read_batch(true).await? {}
+        Ok(())
+    }
+
+    /// Reads a batch from the query. Returns whether there was one.
+    async fn read_batch(&mut self, stays: bool) -> Result<bool, SqlError> {
+        let Some(source) = &mut self.source else { return Ok(false) };
+        let Some(batch) = source.next().await else {
+            self.source = None;
+            return Ok(false);
+        };
+        let batch = batch?;
+        if batch.num_rows() > 0 {
+            if stays || self.scrolls {
+                self.memory.try_grow(batch.get_array_memory_size())?;
+            }
+            let rows = batch.num_rows() as i64;
+            self.kept.push_back((self.read + 1, batch));
+            self.read += rows;
+        }
+        Ok(true)
+    }
+
+    /// Reads up to a row. Returns whether the row exists.
+    async fn reach(&mut self, row: i64) -> Result<bool, SqlError> {
+        while self.read < row {
+            if !self.read_batch(false).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Starts a FETCH.
+    pub(super) async fn begin(&mut self, direction: Direction) -> Result<Way, SqlError> {
+        match direction {
+            Direction::Forward(rows) if rows > 0 => Ok(Way::Forward(rows)),
+            Direction::Forward(0) => self.go_to(self.place).await,
+            Direction::Forward(rows) => self.backward(rows.saturating_neg()),
+            Direction::Relative(rows) => self.go_to(self.place.saturating_add(rows).max(0)).await,
+            Direction::Absolute(row) if row >= 0 => self.go_to(row).await,
+            Direction::Absolute(row) => {
+                self.check_scrolls()?;
+                while self.read_batch(false).await? {}
+                self.go_to((self.read + 1 + row).max(0)).await
+            }
+        }
+    }
+
+    /// The next rows of a FETCH; `None` at its end.
+    pub(super) async fn step(&mut self, way: &mut Way) -> Result<Option<RecordBatch>, SqlError> {
+        let left = match way {
+            Way::Ready(batches) => return Ok(batches.pop_front()),
+            Way::Forward(0) => return Ok(None),
+            Way::Forward(left) => left,
+        };
+        if !self.reach(self.place + 1).await? {
+            self.place = self.read + 1;
+            *left = 0;
+            return Ok(None);
+        }
+        let rows = self.rows_from(self.place + 1, *left);
+        if let Some(rows) = &rows {
+            let count = rows.num_rows() as i64;
+            self.place += count;
+            *left -= count;
+            self.forget_passed();
+        }
+        Ok(rows)
+    }
+
+    /// Rows of one batch from `first` on, at most `most`.
+    fn rows_from(&self, first: i64, most: i64) -> Option<RecordBatch> {
+        let holds = |(start, batch): &&(i64, RecordBatch)| (*start..*start + batch.num_rows() as i64).contains(&first);
+        let (start, batch) = self.kept.iter().find(holds)?;
+        let skipped = (first - start) as usize;
+        let count = (batch.num_rows() - skipped).min(usize::try_from(most).unwrap_or(usize::MAX));
+        Some(batch.slice(skipped, count))
+    }
+
+    fn forget_passed(&mut self) {
+        let is_passed = |(start, batch): &(i64, RecordBatch)| start + batch.num_rows() as i64 <= self.place + 1;
+        while !self.scrolls && self.kept.front().is_some_and(is_passed) {
+            if let Some((_, batch)) = self.kept.pop_front() {
+                self.memory.shrink(batch.get_array_memory_size().min(self.memory.size()));
+            }
+        }
+    }
+
+    /// Moves to a row, and returns it.
+    async fn go_to(&mut self, row: i64) -> Result<Way, SqlError> {
+        if row <= self.place && row > 0 {
+            self.check_scrolls()?;
+        }
+        if row > 0 && !self.reach(row).await? {
+            self.place = self.read + 1;
+            return Ok(Way::Ready(VecDeque::new()));
+        }
+        let rows = self.rows_from(row, 1);
+        self.place = row;
+        self.forget_passed();
+        Ok(Way::Ready(rows.into_iter().collect()))
+    }
+
+    /// The `count` rows before the current one, in reverse order.
+    fn backward(&mut self, count: i64) -> Result<Way, SqlError> {
+        self.check_scrolls()?;
+        let first = self.place.saturating_sub(count).max(1);
+        let mut batches = VecDeque::new();
+        for (start, batch) in self.kept.iter().rev() {
+            let end = (start + batch.num_rows() as i64).min(self.place);
+            let rows = (first.max(*start)..end).rev().map(|row| (row - start) as u32);
+            let rows: UInt32Array = rows.collect();
+            if !rows.is_empty() {
+                batches.push_back(take_record_batch(batch, &rows)?);
+            }
+        }
+        self.place = self.place.saturating_sub(count).max(0);
+        Ok(Way::Ready(batches))
+    }
+
+    fn check_scrolls(&self) -> Result<(), SqlError> {
+        if self.scrolls {
+            return Ok(());
+        }
+        Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+            .with_hint("Declare it with SCROLL option to enable backward scan."))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, AsArray, Int32Array};
+    use arrow::datatypes::Int32Type;
+    use datafusion::execution::memory_pool::UnboundedMemoryPool;
+    use futures::stream;
+
+    use super::*;
+
+    /// A cursor over the numbers 1 to 10, in batches of four.
+    fn cursor(scrolls: bool) -> CursorRows {
+        let numbers: Vec<i32> = (1..=10).collect();
+        let batches: Vec<_> = numbers
+            .chunks(4)
+            .map(|chunk| {
+                let column: ArrayRef = Arc::new(Int32Array::from(chunk.to_vec()));
+                Ok(RecordBatch::try_from_iter([("n", column)]).unwrap())
+            })
+            .collect();
+        let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());
+        CursorRows::new(Box::pin(stream::iter(batches)), CancellationToken::new(), scrolls, &pool)
+    }
+
+    async fn fetch(cursor: &mut CursorRows, direction: Direction) -> Result<Vec<i32>, String> {
+        let mut way = cursor.begin(direction).await.map_err(|error| error.sqlstate)?;
+        let mut rows = Vec::new();
+        while let Some(batch) = cursor.step(&mut way).await.unwrap() {
+            rows.extend(batch.column(0).as_primitive::<Int32Type>().values());
+        }
+        Ok(rows)
+    }
+
+    #[tokio::test]
+    async fn a_cursor_goes_where_it_is_told() {
+        let mut cursor = cursor(true);
+        let mut check = async |direction: Direction, expected: &[i32]| {
+            assert_eq!(fetch(&mut cursor, direction).await.unwrap(), expected, "{direction:?}");
+        };
+        check(Direction::Forward(3), &[1, 2, 3]).await;
+        check(Direction::Forward(3), &[4, 5, 6]).await;
+        check(Direction::Forward(0), &[6]).await;
+        check(Direction::Forward(-2), &[5, 4]).await;
+        check(Direction::Relative(2), &[6]).await;
+        check(Direction::Absolute(-1), &[10]).await;
+        check(Direction::Forward(1), &[]).await;
+        check(Direction::Forward(-1), &[10]).await;
+        check(Direction::Absolute(9), &[9]).await;
+        check(Direction::Forward(i64::MAX), &[10]).await;
+        check(Direction::Forward(-i64::MAX), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]).await;
+        check(Direction::Forward(1), &[1]).await;
+    }
+
+    #[tokio::test]
+    async fn without_scroll_it_goes_forward_only_and_keeps_nothing() {
+        let mut cursor = cursor(false);
+        assert_eq!(fetch(&mut cursor, Direction::Forward(5)).await.unwrap(), [1, 2, 3, 4, 5]);
+        assert_eq!(cursor.kept.len(), 1);
+        assert_eq!(fetch(&mut cursor, Direction::Forward(-1)).await, Err("55000".to_owned()));
+        assert_eq!(fetch(&mut cursor, Direction::Absolute(7)).await.unwrap(), [7]);
+        cursor.hold().await.unwrap();
+        assert!(cursor.source.is_none());
+        assert_eq!(fetch(&mut cursor, Direction::Forward(9)).await.unwrap(), [8, 9, 10]);
+        assert_eq!((cursor.kept.len(), cursor.memory.size()), (0, 0));
+    }
+}

@@ -1,0 +1,247 @@
+//! CREATE, ALTER and DROP of functions and procedures.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::{Callee, Declared};
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::routines::lookup::definition_of;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::parse::parse;
+use meridian_planner_syntax::routines::routine::{Parameter, Routine, RoutineName};
+use meridian_planner_syntax::routines::statement::{Definition, RoutineChange};
+use meridian_planner_syntax::statement::Statement;
+use meridian_proto::ColumnId;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine};
+use meridian_proto::sqlstate::{
+    DUPLICATE_FUNCTION, INVALID_FUNCTION_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
+    UNDEFINED_TABLE, WARNING, WRONG_OBJECT_TYPE,
+};
+
+use super::dependents::is_called_by_name;
+use super::frame::Frame;
+use super::state::Body;
+use crate::session::Session;
+
+impl Session {
+    pub(super) async fn define(&mut self, tag: &str, change: &Definition) -> Result<(), SqlError> {
+        self.check_may_write(tag)?;
+        let cancel = self.code.cancel();
+        let catalog = match change {
+            Definition::CreateRoutine { routine, .. } => self.catalog_for_new(&routine.name, &cancel).await?,
+            _ => self.catalog_now(&cancel).await?,
+        };
+        match change {
+            Definition::CreateRoutine { routine, replaces } => self.create_routine(routine, *replaces, &catalog).await,
+            Definition::AlterRoutine(name, change) => {
+                self.alter_routine(&*owned_routine(&catalog, name)?, change, &catalog)
+            }
+            Definition::DropRoutines { names, if_exists, cascade } => {
+                let mut objects = Vec::new();
+                for name in names {
+                    match owned_routine(&catalog, name) {
+                        Err(error) if [UNDEFINED_FUNCTION, UNDEFINED_OBJECT].contains(&error.sqlstate.as_str()) => {
+                            self.skip_if(*if_exists, error)?
+                        }
+                        found => objects.push(found?),
+                    }
+                }
+                self.remove_objects(&objects, *cascade, &cancel).await
+            }
+            Definition::CreateTrigger(create) => self.create_trigger(create, &catalog).await,
+            Definition::AlterTriggers { table, name, change } => {
+                self.alter_triggers(table, name.as_deref(), change, &catalog).await
+            }
+        }
+    }
+
+    async fn create_routine(
+        &mut self,
+        routine: &Routine,
+        replaces: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let callee = Arc::new(resolved(routine.clone(), catalog)?);
+        let (routine, object) = (&callee.routine, self.stored_routine(&callee.routine)?);
+        match holder(&object, routine, catalog) {
+            Some(old) if replaces => {
+                catalog.check_owner(old.oid, routine.word(), &routine.name.name)?;
+                check_replacement(&*catalog.callee(&old)?, &callee)?;
+                self.keep(Command::AlterObject(Object { oid: old.oid, ..object }))?;
+            }
+            Some(_) => return Err(exists(routine)),
+            None => drop(self.keep_new_object(object, catalog).await?),
+        }
+        if self.planning(catalog).is_built_in(&routine.name.name) {
+            let message = format!("a built-in function has the same name; call this one as {}", routine.path());
+            self.notice("WARNING", WARNING, message);
+        }
+        if self.settings().is_on("check_function_bodies") {
+            self.check_body(&callee).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the syntax of a body, and the last query of one in SQL.
+    async fn check_body(&mut self, callee: &Arc<Callee>) -> Result<(), SqlError> {
+        let Body::Sql(statements) = Body::parse(&callee.routine)? else { return Ok(()) };
+        let (frame, mut last) = (Frame::of_call(callee, callee.types.iter().map(Datum::null).collect()), None);
+        for sql in &statements {
+            last = self
+                .filled(&frame, sql)
+                .and_then(|text| parse(&text))
+                .map_err(|error| SqlError { position: None, ..error })?
+                .pop();
+        }
+        // Earlier statements and the routine's own settings may change what the names mean.
+        let is_alone = statements.len() == 1 && callee.routine.settings.is_empty();
+        let Some(Statement::Query(query)) = last.filter(|_| is_alone) else { return Ok(()) };
+        match self.describe_query(&*query.tree()?, &[]).await {
+            Ok((_, columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
+                Err(invalid("return type mismatch: the function's query has another number of columns"))
+            }
+            Err(error) if [UNDEFINED_TABLE, UNDEFINED_COLUMN].contains(&error.sqlstate.as_str()) => {
+                Err(SqlError { position: None, ..error })
+            }
+            // Other errors may come from the NULLs that stand for the arguments.
+            _ => Ok(()),
+        }
+    }
+
+    fn alter_routine(
+        &mut self,
+        old: &Object,
+        change: &RoutineChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut routine = definition_of(old)?;
+        let before = routine.name.clone();
+        match change {
+            RoutineChange::Comment(text) => return self.keep_comment(old.oid, text),
+            RoutineChange::Options(options) => routine.alter(options)?,
+            RoutineChange::Rename(name) => routine.name.name.clone_from(name),
+            RoutineChange::Move(schema) => routine.name.schema = Some(schema.clone()),
+        }
+        let object = Object { oid: old.oid, ..self.stored_routine(&routine)? };
+        if routine.name != before {
+            catalog.namespace_for_new(&routine.name)?;
+            if holder(&object, &routine, catalog).is_some() {
+                return Err(exists(&routine));
+            }
+            if is_called_by_name(catalog, &before) {
+                return Err(SqlError::unsupported(
+                    "cannot rename or move a routine that a view, a table or a job calls",
+                ));
+            }
+        }
+        self.keep(Command::AlterObject(object))
+    }
+
+    pub(super) fn keep_comment(&mut self, object: u32, text: &str) -> Result<(), SqlError> {
+        self.keep(Command::SetComment(Comment { object, column: ColumnId(0), text: text.to_owned() }))
+    }
+
+    /// The catalog's entry for a routine. Fails for an invalid setting.
+    fn stored_routine(&self, routine: &Routine) -> Result<Object, SqlError> {
+        let mut settings = self.settings().clone();
+        routine.settings.iter().try_for_each(|(name, value)| settings.set(name, value, true).map(drop))?;
+        let (Name { schema, name }, definition) = (routine.name.clone(), routine.definition());
+        // A text that cannot be read back could not even be dropped.
+        Routine::parse(&definition)?;
+        let kind = ObjectKind::Routine(StoredRoutine { name, definition });
+        Ok(Object { oid: 0, namespace: schema.unwrap_or_default(), name: routine.signature(), kind })
+    }
+}
+
+/// Checks a new routine, and gives it the names of its schema and types that the catalog stores.
+fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, SqlError> {
+    routine.language.make_ascii_lowercase();
+    match routine.language.as_str() {
+        "sql" | "plpgsql" => {}
+        "" => return Err(invalid("no language specified")),
+        other => {
+            return Err(SqlError::unsupported(format!("language \"{other}\" is not supported"))
+                .with_hint("Use sql or plpgsql."));
+        }
+    }
+    check_parameters(&routine.parameters)?;
+    routine.name.schema = Some(catalog.namespace_for_new(&routine.name)?);
+    for name in routine.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut routine.returns) {
+        *name = catalog.stored_type_name(name)?;
+    }
+    let implied = match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
+        [] => None,
+        [only] => Some(only.type_name.clone()),
+        _ => Some("record".to_owned()),
+    };
+    match (&routine.returns, implied) {
+        (None, None) if !routine.is_procedure => return Err(invalid("function result type must be specified")),
+        (Some(given), Some(implied)) if *given != implied => {
+            return Err(invalid(format!("function result type must be {implied} because of OUT parameters")));
+        }
+        (None, implied) => routine.returns = implied,
+        _ => {}
+    }
+    let callee = catalog.resolve_types(0, routine)?;
+    match callee.result {
+        Declared::Record => {
+            Err(SqlError::unsupported("RETURNS record needs OUT parameters").with_hint("Use RETURNS TABLE."))
+        }
+        Declared::Trigger if callee.routine.language == "sql" => {
+            Err(invalid("SQL functions cannot return type trigger"))
+        }
+        Declared::Trigger if !callee.types.is_empty() || callee.routine.returns_set => {
+            Err(invalid("trigger functions cannot have declared arguments or return sets"))
+        }
+        _ => Ok(callee),
+    }
+}
+
+fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
+    for (place, parameter) in parameters.iter().enumerate() {
+        let earlier = &parameters[..place];
+        let is_alike =
+            |other: &Parameter| other.is_input() == parameter.is_input() || other.is_output() == parameter.is_output();
+        if let Some(name) = &parameter.name
+            && earlier.iter().any(|other| other.name == parameter.name && is_alike(other))
+        {
+            return Err(invalid(format!("parameter name \"{name}\" used more than once")));
+        }
+        if parameter.is_input() && parameter.default.is_none() && earlier.iter().any(|other| other.default.is_some()) {
+            return Err(invalid("input parameters after one with a default value must also have defaults"));
+        }
+    }
+    Ok(())
+}
+
+fn check_replacement(old: &Callee, new: &Callee) -> Result<(), SqlError> {
+    if old.routine.is_procedure != new.routine.is_procedure {
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot change routine kind"));
+    }
+    if (&old.result, old.routine.returns_set) != (&new.result, new.routine.returns_set) {
+        return Err(invalid("cannot change return type of existing function").with_hint("Drop it first."));
+    }
+    Ok(())
+}
+
+fn holder(object: &Object, routine: &Routine, catalog: &StatementCatalog) -> Option<Arc<Object>> {
+    catalog.routines(&routine.name).into_iter().find(|other| other.name == object.name)
+}
+
+fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<Object>, SqlError> {
+    let object = catalog.find_routine(name)?;
+    catalog.check_owner(object.oid, name.word(), &name.name.name).map(|()| object)
+}
+
+fn exists(routine: &Routine) -> SqlError {
+    SqlError::new(
+        DUPLICATE_FUNCTION,
+        format!("function \"{}\" already exists with same argument types", routine.name.name),
+    )
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(INVALID_FUNCTION_DEFINITION, message)
+}

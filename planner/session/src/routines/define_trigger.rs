@@ -1,0 +1,180 @@
+//! CREATE, ALTER and DROP of triggers, and their fate when a column changes.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::program::Sql;
+use meridian_planner_syntax::routines::routine::RoutineName;
+use meridian_planner_syntax::routines::statement::TriggerChange;
+use meridian_planner_syntax::routines::trigger::CreateTrigger;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_OBJECT, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT};
+use meridian_proto::table_lock::LockMode;
+
+use super::dependents::qualify_calls;
+use super::frame::{Frame, Variable};
+use crate::ddl::named_column;
+use crate::session::Session;
+
+impl Session {
+    pub(super) async fn create_trigger(
+        &mut self,
+        create: &CreateTrigger,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let table = catalog.target(&create.table)?;
+        catalog.check_table(&table, Privileges::TRIGGER)?;
+        let function = RoutineName { is_procedure: None, name: create.function.clone(), types: Some(Vec::new()) };
+        let callee = catalog.callee(&*catalog.find_routine(&function)?)?;
+        catalog.check_execute(&callee, &self.role_name())?;
+        if callee.result != Declared::Trigger {
+            return Err(SqlError::new(
+                INVALID_OBJECT_DEFINITION,
+                format!("function {} must return type trigger", create.function.name),
+            ));
+        }
+        if catalog.overlay.temporary == callee.routine.name.schema
+            && catalog.overlay.temporary.as_ref() != Some(&table.namespace)
+        {
+            return Err(SqlError::unsupported("a trigger of a permanent table cannot call a temporary function"));
+        }
+        let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
+        trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
+        trigger.condition.iter_mut().for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
+        self.check_condition(&trigger, &table, catalog).await?;
+        self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
+        match find(catalog, &table, &trigger.name) {
+            Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),
+            Some(_) => Err(exists(&trigger.name, &table)),
+            None => self.keep_new_object(stored(0, trigger, &table), catalog).await.map(drop),
+        }
+    }
+
+    async fn check_condition(
+        &mut self,
+        trigger: &Trigger,
+        table: &Table,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let Some(condition) = trigger.condition.as_deref().map(Sql::expression) else { return Ok(()) };
+        let frame = rows_frame(table, catalog)?;
+        for placeholder in self.placeholders(&frame, &condition)?.iter() {
+            let (row, event) =
+                [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)][placeholder.reference.variable];
+            if trigger.fires_on(event) || !trigger.is_for_rows {
+                return Err(SqlError::new(
+                    INVALID_OBJECT_DEFINITION,
+                    format!("this trigger's WHEN condition cannot reference {row} values"),
+                ));
+            }
+        }
+        let query = parse_query_text(&self.filled(&frame, &condition)?)?;
+        match self.describe_query(&query, &[]).await?.1.as_slice() {
+            [column] if column.sql_type == SqlType::Bool => Ok(()),
+            _ => Err(SqlError::new(DATATYPE_MISMATCH, "argument of WHEN must be type boolean")),
+        }
+    }
+
+    pub(super) async fn alter_triggers(
+        &mut self,
+        table: &Name,
+        name: Option<&str>,
+        change: &TriggerChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let if_exists = matches!(change, TriggerChange::Drop { if_exists: true });
+        let table = match catalog.target(table) {
+            Ok(table) => table,
+            Err(error) => return self.skip_if(if_exists, error),
+        };
+        catalog.check_table_owner(&table)?;
+        if let Some(name) = name.filter(|name| find(catalog, &table, name).is_none()) {
+            let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
+            return self.skip_if(if_exists, SqlError::new(UNDEFINED_OBJECT, message));
+        }
+        let mode = match change {
+            TriggerChange::Comment(_) => None,
+            TriggerChange::Enable(_) => Some(LockMode::ShareRowExclusive),
+            TriggerChange::Drop { .. } | TriggerChange::Rename(_) => Some(LockMode::AccessExclusive),
+        };
+        if let Some(mode) = mode {
+            self.lock_definition(&table, mode, catalog, &self.code.cancel()).await?;
+        }
+        for (object, trigger) in
+            catalog.triggers().filter(|(_, of)| of.table == table.id && name.is_none_or(|name| name == of.name))
+        {
+            let altered = |trigger| Command::AlterObject(stored(object.oid, trigger, &table));
+            match change {
+                TriggerChange::Drop { .. } => self.keep(Command::DropObject { oid: object.oid }),
+                TriggerChange::Comment(text) => self.keep_comment(object.oid, text),
+                TriggerChange::Enable(is_enabled) => {
+                    self.keep(altered(Trigger { is_enabled: *is_enabled, ..trigger.clone() }))
+                }
+                TriggerChange::Rename(name) if find(catalog, &table, name).is_some() => Err(exists(name, &table)),
+                TriggerChange::Rename(name) => self.keep(altered(Trigger { name: name.clone(), ..trigger.clone() })),
+            }?;
+        }
+        Ok(())
+    }
+
+    /// The triggers that name a column, each as it would be if the column were called `to`.
+    pub(crate) fn triggers_of_column(&mut self, table: &Table, from: &str, to: &str) -> Result<Vec<Object>, SqlError> {
+        let (catalog, mut found) = (self.current_catalog(), Vec::new());
+        for (object, old) in catalog.triggers().filter(|(_, trigger)| trigger.table == table.id) {
+            let mut trigger = old.clone();
+            trigger.columns.iter_mut().filter(|name| *name == from).for_each(|name| to.clone_into(name));
+            if let Some(condition) = &mut trigger.condition {
+                let (sql, frame) = (Sql::expression(condition), rows_frame(table, &catalog)?);
+                let start = sql.text.len() - condition.len();
+                for placeholder in self
+                    .placeholders(&frame, &sql)?
+                    .iter()
+                    .rev()
+                    .filter(|placeholder| placeholder.reference.field.as_deref() == Some(from))
+                {
+                    let renamed = format!(
+                        "{}.{}",
+                        frame.variables[placeholder.reference.variable].names[0],
+                        quote_identifier(to)
+                    );
+                    condition.replace_range(placeholder.range.start - start..placeholder.range.end - start, &renamed);
+                }
+            }
+            if trigger != *old {
+                found.push(stored(object.oid, trigger, table));
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn rows_frame(table: &Table, catalog: &StatementCatalog) -> Result<Frame, SqlError> {
+    let fields = catalog.fields_of_table(table)?;
+    let variables = ["old", "new"].map(|name| Variable::new(name, Declared::Row(Arc::clone(&fields))));
+    Ok(Frame { variables: variables.into(), ..Frame::default() })
+}
+
+fn find(catalog: &StatementCatalog, table: &Table, name: &str) -> Option<u32> {
+    catalog
+        .triggers()
+        .find(|(_, trigger)| trigger.table == table.id && trigger.name == name)
+        .map(|(object, _)| object.oid)
+}
+
+fn stored(oid: u32, trigger: Trigger, table: &Table) -> Object {
+    let name = trigger.object_name();
+    Object { oid, namespace: table.namespace.clone(), name, kind: ObjectKind::Trigger(trigger) }
+}
+
+fn exists(name: &str, table: &Table) -> SqlError {
+    SqlError::new(DUPLICATE_OBJECT, format!("trigger \"{name}\" for relation \"{}\" already exists", table.name))
+}

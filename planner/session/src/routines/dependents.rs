@@ -1,0 +1,119 @@
+//! Objects that call a routine: triggers, views, and the expressions of tables. The last two store texts, which name
+//! the routine with its schema.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::lookup::definition_of;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::routines::qualified;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
+use meridian_proto::object::{Object, ObjectKind};
+use tokio_util::sync::CancellationToken;
+
+use crate::session::Session;
+
+impl Session {
+    pub(crate) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
+        expressions_of(table).for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
+    }
+
+    /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.
+    pub(crate) async fn detach_routine(
+        &mut self,
+        object: &Object,
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (catalog, name) = (self.current_catalog(), definition_of(object)?.name);
+        for (stored, trigger) in catalog.triggers().filter(|(_, trigger)| trigger.function == object.oid) {
+            self.cascade_to(cascade, what, &format!("trigger {}", trigger.name))?;
+            self.remove_objects(std::slice::from_ref(stored), true, cancel).await?;
+        }
+        if catalog.routines(&name).len() > 1 {
+            return Ok(());
+        }
+        self.remove_views(views_calling(&catalog, &name), what, cascade, cancel).await?;
+        for table in catalog.tables() {
+            for column in &table.schema.columns {
+                let user = format!("column {} of table {}", column.name, table.name);
+                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if calls(text, &name)) {
+                    self.cascade_to(cascade, what, &user)?;
+                    self.drop_column(table.id, &column.name, true, cancel).await?;
+                    self.store_columns(table.id, cancel).await?;
+                } else if column.default.as_ref().is_some_and(|text| calls(text, &name)) {
+                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
+                    self.set_default(table.id, &column.name, None).await?;
+                }
+            }
+            for constraint in &table.constraints {
+                if matches!(&constraint.kind, ConstraintKind::Check(text) if calls(text, &name)) {
+                    self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
+                    self.forget_constraint(table.id, &constraint.name).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the routines whose parameters or results have the type of a table, a view or an enum, or refuses.
+    pub(crate) async fn remove_routines_of_type(
+        &mut self,
+        (namespace, name): (&str, &str),
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (path, mut routines) = (qualified(namespace, name), self.current_catalog().objects());
+        routines.retain(|object| matches!(&object.kind, ObjectKind::Routine(of) if of.definition.contains(&path)));
+        routines.retain(|object| definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| *of == path)));
+        routines
+            .iter()
+            .try_for_each(|routine| self.cascade_to(cascade, what, &format!("function {}", routine.name)))?;
+        self.remove_objects(&routines, true, cancel).await
+    }
+}
+
+/// Whether a stored text or a job would lose the routine if it got another name.
+pub(super) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
+    let in_table = |table: Arc<Table>| expressions_of(&mut Arc::unwrap_or_clone(table)).any(|text| calls(text, name));
+    let in_job = catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name));
+    in_job || !views_calling(catalog, name).is_empty() || catalog.tables().into_iter().any(in_table)
+}
+
+fn views_calling(catalog: &StatementCatalog, name: &Name) -> Vec<Arc<Object>> {
+    let mut views = catalog.objects();
+    views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if calls(&view.query, name)));
+    views
+}
+
+fn calls(text: &str, name: &Name) -> bool {
+    calls_in(text).iter().any(|(_, called)| called == name)
+}
+
+fn expressions_of(table: &mut Table) -> impl Iterator<Item = &mut String> {
+    let defaults = table.schema.columns.iter_mut().filter_map(|column| column.default.as_mut());
+    let checks = table.constraints.iter_mut().filter_map(|constraint| match &mut constraint.kind {
+        ConstraintKind::Check(text) => Some(text),
+        _ => None,
+    });
+    let generated = table.generated.iter_mut().filter_map(|generated| match &mut generated.kind {
+        GeneratedKind::Stored(text) => Some(text),
+        GeneratedKind::Identity { .. } => None,
+    });
+    defaults.chain(checks).chain(generated)
+}
+
+/// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
+pub(crate) fn qualify_calls(catalog: &StatementCatalog, text: &mut String, planning: &Planning) {
+    for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
+        if let Some(found) = catalog.routines(&name).first().filter(|_| !planning.is_built_in(&name.name)) {
+            text.replace_range(range, &qualified(&found.namespace, &name.name));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! `distributed_exec`. Data nodes have no SQL and no catalog of their own. So a query, or an UPDATE or DELETE of a
+//! hypertable, runs once for each node over the chunks whose primary is there. Any other statement runs once.
+
+use arrow::array::Array;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_syntax::routines::program::Sql;
+use meridian_planner_syntax::statement::Statement;
+use meridian_proto::NodeId;
+use meridian_proto::catalog::NodeRole;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, DUPLICATE_FUNCTION, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE,
+    INVALID_PARAMETER_VALUE, QUERY_CANCELED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
+
+use super::frame::{Frame, Rows, Value};
+use crate::session::Session;
+
+/// Errors for objects that exist. Scripts create an object on the access node, and then again on the data nodes.
+const DUPLICATES: [&str; 4] = [DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE, DUPLICATE_FUNCTION];
+
+impl Session {
+    /// The procedure fails at the first error. The function returns results and errors as rows.
+    pub(super) async fn distributed_exec(&mut self, frame: &mut Frame, is_procedure: bool) -> Result<(), SqlError> {
+        let [query, names, transactional] = [0, 1, 2].map(|place| self.scalar_of(frame.variables[place].value.clone()));
+        let statements = self.parse(&query.shown(&Format::default()).unwrap_or_default())?;
+        if statements.is_empty() {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
+        }
+        if !transactional.is_true() && self.open_mut()?.is_block() {
+            return Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                "distributed_exec cannot run inside a transaction block",
+            ));
+        }
+        self.code.level.may_commit = false;
+        let nodes = self.listed_nodes(&names)?;
+        let is_partial = nodes.len() < self.listed_nodes(&Datum::text(None))?.len();
+        if is_partial
+            && statements.iter().any(|of| matches!(of, Statement::Truncate { .. } | Statement::DropTable { .. }))
+        {
+            return Err(SqlError::unsupported("a table cannot be truncated or dropped on some data nodes only"));
+        }
+        for statement in &statements {
+            let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
+            // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.
+            let snapshot =
+                if targets.len() > 1 { Some(self.statement_snapshot(&self.code.cancel()).await?) } else { None };
+            for target in targets {
+                self.end_run(false).await?;
+                let open = self.open_mut()?;
+                let (mark, before) = (open.mark(), open.pinned().cloned());
+                open.pin(snapshot.clone().or(before.clone()));
+                self.code.level.node = target.map(|(id, _)| *id);
+                let result = self.run_nested(statement).await;
+                self.open_mut()?.pin(before);
+                self.code.level.node = None;
+                if result.is_err() {
+                    self.go_back(mark).await?;
+                }
+                let node = target.map(|(_, name)| name.as_str());
+                if is_procedure {
+                    self.tell_result(node, result)?
+                } else {
+                    self.return_result(frame, node, result).await?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn listed_nodes(&self, names: &Datum) -> Result<Vec<(NodeId, String)>, SqlError> {
+        let view = self.gateway.cluster.catalog.current();
+        let mut nodes: Vec<_> = view
+            .nodes()
+            .filter(|node| node.role != NodeRole::Access)
+            .map(|node| (node.id, node.name.clone()))
+            .collect();
+        nodes.sort_by(|one, other| one.1.cmp(&other.1));
+        let Some(names) = names.elements().filter(|_| !names.is_null()) else { return Ok(nodes) };
+        let names: Option<Vec<String>> =
+            (0..names.values.len()).map(|row| names.row(row).shown(&Format::default())).collect();
+        let invalid = || {
+            SqlError::new(INVALID_PARAMETER_VALUE, "invalid data nodes list")
+                .with_detail("The list must not be empty or contain NULL.")
+        };
+        let names = names.filter(|names| !names.is_empty()).ok_or_else(invalid)?;
+        if let Some(unknown) = names.iter().find(|name| nodes.iter().all(|(_, known)| known != *name)) {
+            return Err(SqlError::new(UNDEFINED_OBJECT, format!("server \"{unknown}\" does not exist")));
+        }
+        nodes.retain(|(_, name)| names.contains(name));
+        Ok(nodes)
+    }
+
+    fn runs_by_node(&self, statement: &Statement) -> bool {
+        match statement {
+            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
+                self.runs_by_node(statement)
+            }
+            Statement::Query(_) | Statement::Explain { .. } => true,
+            Statement::Change(change) => {
+                self.current_catalog().resolve(&change.target.name).is_some_and(|table| table.hypertable().is_some())
+            }
+            _ => false,
+        }
+    }
+
+    fn tell_result(&mut self, node: Option<&str>, result: Result<Rows, SqlError>) -> Result<(), SqlError> {
+        match (node, result) {
+            (Some(node), Ok(rows)) => self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag)),
+            (Some(node), Err(error)) => {
+                return Err(SqlError { message: format!("[{node}]: {}", error.message), position: None, ..error });
+            }
+            (None, Err(error)) => {
+                self.skip_if(DUPLICATES.contains(&error.sqlstate.as_str()), SqlError { position: None, ..error })?
+            }
+            (None, Ok(_)) => {}
+        }
+        Ok(())
+    }
+
+    async fn return_result(
+        &mut self,
+        frame: &mut Frame,
+        node: Option<&str>,
+        result: Result<Rows, SqlError>,
+    ) -> Result<(), SqlError> {
+        let rows = match result {
+            Ok(rows) => rows,
+            Err(error) if [QUERY_CANCELED, SERIALIZATION_FAILURE].contains(&error.sqlstate.as_str()) => {
+                return Err(error);
+            }
+            Err(error) => {
+                return self.return_rows(
+                    frame,
+                    [node, None, None, Some(&error.sqlstate), Some(&error.message)].map(Datum::text).into(),
+                );
+            }
+        };
+        let (to_json, count) = (Sql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
+        for row in 0..count.max(1) {
+            let mut values = Frame::default();
+            values.declare("r", Value::Record(rows.record(row)));
+            let json = if row < count { self.evaluate_text(&values, &to_json).await? } else { None };
+            self.return_rows(frame, [node, Some(&rows.tag), json.as_deref(), None, None].map(Datum::text).into())?;
+        }
+        Ok(())
+    }
+}

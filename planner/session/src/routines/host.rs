@@ -1,0 +1,210 @@
+//! Runs the functions in a plan. A plan may run on other threads, so a function never gets the session itself.
+//!
+//! A volatile function runs in a session that has borrowed the transaction, while the lender waits for the plan. Any
+//! other function runs in a session that reads the calling statement's snapshot, and cannot write.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use arrow::array::RecordBatch;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::physical_plan::ExecutionPlan;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_fragment::inherit_account;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::canceled;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::supervision::Limits;
+use meridian_planner_catalog::routines::function::{Calls, Host, Results};
+use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
+use meridian_proto::{CommandId, TableId, Ts};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::{JoinSet, block_in_place};
+use tokio_util::sync::CancellationToken;
+
+use super::state::{Borrower, Caller, SessionHost};
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::start;
+use crate::transaction::open::OpenTransaction;
+
+/// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
+static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
+
+/// A transaction that is lent to the functions of a plan. Dropping the loan aborts the transaction.
+pub(crate) struct Loan(Arc<Borrower>);
+
+impl fmt::Debug for SessionHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SessionHost").finish_non_exhaustive()
+    }
+}
+
+impl Host for SessionHost {
+    fn expect_writes(&self) {
+        self.expects_writes.store(true, Ordering::Relaxed);
+    }
+
+    fn call(
+        &self,
+        calls: Calls<'_>,
+        catalog: &StatementCatalog,
+        environment: &Environment,
+    ) -> Result<Results, SqlError> {
+        let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many functions are running at once");
+        let _permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
+        let (caller, timeout) = (self.caller().clone(), environment.settings().statement_timeout());
+        // The blocked task may be the one that watches the statement's time.
+        let mut timer = JoinSet::new();
+        if let Some(timeout) = timeout {
+            let cancel = caller.cancel.clone();
+            timer.spawn(async move {
+                tokio::time::sleep(timeout).await;
+                cancel.cancel();
+            });
+        }
+        let borrower = caller.borrower.upgrade().filter(|_| calls.candidate.callee.routine.stability.is_none());
+        let pool = Arc::clone(&self.gateway.runtime.memory_pool);
+        let limits = Limits { cancel: caller.cancel.clone(), deadline: None, pool };
+        let work = async {
+            match borrower {
+                Some(borrower) => borrower.lock().await.as_mut().ok_or_else(canceled)?.call_all(calls, false).await,
+                None => self.reader(caller, catalog, environment).call_all(calls, false).await,
+            }
+        };
+        block_in_place(|| Handle::current().block_on(limits.run(pin!(work))))
+    }
+}
+
+impl SessionHost {
+    fn reader(&self, caller: Caller, catalog: &StatementCatalog, environment: &Environment) -> Session {
+        // A copy, since several readers may run at once with different roles.
+        let mut settings = environment.settings().clone();
+        settings.assign("role", Some(environment.user.clone()), true);
+        settings.assign("transaction_read_only", Some("on".to_owned()), true);
+        let mut session =
+            self.session(caller, &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() });
+        let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
+        // The source has the snapshot and the transaction's own rows.
+        let snapshot = StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command };
+        let overlay = Overlay::clone(&catalog.overlay);
+        session.transaction = Some(OpenTransaction::of_reader(environment.transaction_us, overlay, snapshot));
+        session.code.source = Some(Arc::clone(&catalog.source));
+        session
+    }
+
+    fn session(&self, caller: Caller, environment: &Environment) -> Session {
+        let (user, database) = (environment.session_user.clone(), environment.database.clone());
+        let mut session =
+            Session::with_settings(Arc::clone(&self.gateway), user, database, Arc::clone(&environment.settings));
+        (session.pid, session.notices, session.code.level) =
+            (environment.pid, Arc::clone(&environment.notices), caller.level);
+        session.code.host.caller().cancel = caller.cancel;
+        session
+    }
+}
+
+impl Session {
+    /// Completes a statement's catalog by what running code needs and imposes.
+    pub(crate) fn with_code(&self, mut catalog: StatementCatalog) -> StatementCatalog {
+        let overlay = Arc::make_mut(&mut catalog.overlay);
+        overlay.host = Some(Arc::new(Arc::clone(&self.code.host) as Arc<dyn Host>));
+        (overlay.trigger_depth, overlay.node) = (self.code.level.trigger_depth, self.code.level.node);
+        if let (Some(source), Some(open)) = (&self.code.source, &self.transaction) {
+            overlay.temporary.clone_from(&open.overlay().temporary);
+            catalog.source = Arc::clone(source);
+        }
+        catalog
+    }
+
+    /// Whether the session only reads for a function. The calling statement has passed all claims then.
+    pub(crate) fn is_reader(&self) -> bool {
+        self.code.source.is_some()
+    }
+
+    /// Starts a plan. One with volatile functions runs to its end at once, since they need the transaction.
+    /// `changed` is the table whose rows the plan finds for an UPDATE or DELETE.
+    pub(crate) async fn start_plan(
+        &mut self,
+        plan: Arc<dyn ExecutionPlan>,
+        changed: Option<TableId>,
+        cancel: &CancellationToken,
+    ) -> Result<RowStream, SqlError> {
+        let Some(loan) = self.lend_if_needed(changed) else { return start(plan, &self.gateway, cancel) };
+        let (gateway, cancel, memory) = (Arc::clone(&self.gateway), cancel.clone(), self.code_memory());
+        // A task of its own, so that this one still notices a client that leaves.
+        let mut task = JoinSet::new();
+        task.spawn(inherit_account(async move {
+            Ok::<_, SqlError>((collect(start(plan, &gateway, &cancel)?, &memory).await?, memory))
+        }));
+        let collected = task.join_next().await.and_then(Result::ok);
+        self.take_back(Some(loan)).await;
+        let (batches, memory) =
+            collected.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the task of a statement ended"))??;
+        let release = move |batch: RecordBatch| {
+            memory.shrink(batch_bytes(&batch));
+            Ok(batch)
+        };
+        Ok(stream::iter(batches).map(release).boxed())
+    }
+
+    fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<Loan> {
+        if self.code.host.expects_writes.swap(false, Ordering::Relaxed) { self.lend(changed) } else { None }
+    }
+
+    /// Lends the transaction to the statement's functions, until [`Self::take_back`].
+    pub(crate) fn lend(&mut self, changed: Option<TableId>) -> Option<Loan> {
+        if self.is_reader() {
+            return None;
+        }
+        let mut session = self.split();
+        session.code.level.pending.extend(changed.map(|table| (table, None)));
+        let borrower = Arc::new(Borrower::new(Some(session)));
+        self.code.host.caller().borrower = Arc::downgrade(&borrower);
+        Some(Loan(borrower))
+    }
+
+    pub(crate) async fn take_back(&mut self, loan: Option<Loan>) {
+        let Some(Loan(borrower)) = loan else { return };
+        if let Some(session) = borrower.lock().await.take() {
+            self.join(session);
+        }
+    }
+
+    /// Moves the transaction to a new session.
+    pub(super) fn split(&mut self) -> Session {
+        self.share_transaction();
+        let caller = Caller { cancel: self.code.cancel(), level: self.code.level.clone(), ..Caller::default() };
+        let mut other = self.code.host.session(caller, &self.environment());
+        other.transaction = self.transaction.as_ref().map(OpenTransaction::stand_in);
+        std::mem::swap(&mut self.transaction, &mut other.transaction);
+        (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
+        other.code.cache = std::mem::take(&mut self.code.cache);
+        other
+    }
+
+    pub(super) fn join(&mut self, other: Session) {
+        self.is_abandoned |= other.is_abandoned;
+        (self.transaction, self.temporary, self.code.cache) = (other.transaction, other.temporary, other.code.cache);
+    }
+
+    pub(super) fn code_memory(&self) -> MemoryReservation {
+        MemoryConsumer::new("rows of a routine").register(&self.gateway.runtime.memory_pool)
+    }
+}
+
+/// Reads all rows, within the memory of statements.
+pub(super) async fn collect(mut rows: RowStream, memory: &MemoryReservation) -> Result<Vec<RecordBatch>, SqlError> {
+    let mut batches = Vec::new();
+    while let Some(batch) = rows.try_next().await? {
+        memory.try_grow(batch_bytes(&batch))?;
+        batches.push(batch);
+    }
+    Ok(batches)
+}

@@ -1,0 +1,296 @@
+//! A session's state while code runs, and the bounds between a statement and those that its code executes.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::TableProvider;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::datum::Type;
+use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
+use meridian_planner_physical::source::FragmentSource;
+use meridian_planner_syntax::routines::program::{Program, Sql};
+use meridian_planner_syntax::routines::template::Placeholder;
+use meridian_planner_syntax::statement::Statement;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, STATEMENT_TOO_COMPLEX};
+use meridian_proto::{NodeId, TableId};
+use tokio_util::sync::CancellationToken;
+
+use crate::context::GatewayContext;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::transaction::open::{Extent, OpenTransaction};
+use crate::transaction::savepoints::Mark;
+
+/// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
+const DEPTH_MAX: usize = 50;
+/// Free stack for each statement of a routine. The limits of statements are made for the 32 MiB of a node's threads.
+const STACK_BYTES_MIN: usize = 26 << 20;
+
+pub(crate) struct Code {
+    pub(super) host: Arc<SessionHost>,
+    pub(super) level: Level,
+    pub(super) running: Running,
+    pub(super) cache: Cache,
+    /// Source of the calling statement, in a session that only reads for a function.
+    pub(super) source: Option<Arc<dyn FragmentSource>>,
+}
+
+/// The rules for the running code, which nested code inherits.
+#[derive(Clone, Default)]
+pub(super) struct Level {
+    pub depth: usize,
+    pub trigger_depth: i32,
+    /// Whether COMMIT and ROLLBACK are allowed.
+    pub may_commit: bool,
+    /// OID of the innermost routine with settings of its own; 0 if there is none.
+    pub scope: u32,
+    pub is_in_definer: bool,
+    /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
+    pub pending: Vec<(TableId, Option<Arc<HashSet<u128>>>)>,
+    /// The data node to whose chunks `distributed_exec` limits the statement.
+    pub node: Option<NodeId>,
+}
+
+/// State of the innermost running statement.
+#[derive(Default)]
+pub(super) struct Running {
+    /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
+    pub may_fire: bool,
+    /// Whether the transaction was opened for the statement's code, and ends with the statement.
+    pub owns_transaction: bool,
+    pub has_run_code: bool,
+    pub firing: Option<Box<Firing>>,
+}
+
+/// The triggers of a statement.
+pub(super) struct Firing {
+    pub catalog: StatementCatalog,
+    pub start: Mark,
+    /// The statement's tables and events, in the order in which their statement triggers fired.
+    pub events: Vec<(Arc<Table>, TriggerEvent)>,
+    /// Columns that the statement sets, for UPDATE OF.
+    pub set_columns: Vec<(TableId, String)>,
+    /// Old and new rows that wait for AFTER triggers.
+    pub queue: Vec<(Arc<Table>, RecordBatch, RecordBatch)>,
+    pub queued_bytes: usize,
+}
+
+/// Parsed and compiled code. It depends on the catalog, the settings and the transaction's start.
+#[derive(Default)]
+pub(super) struct Cache {
+    pub bodies: HashMap<u32, Arc<Body>>,
+    pub placeholders: HashMap<u64, Arc<[Placeholder]>>,
+    pub types: HashMap<(u32, String), Declared>,
+    /// Expressions by scope and text; `None` for one that needs a query.
+    pub expressions: HashMap<(u32, String), Option<Arc<Compiled>>>,
+}
+
+pub(super) enum Body {
+    Sql(Vec<Sql>),
+    Program(Program),
+}
+
+pub(super) struct Compiled {
+    pub expr: Arc<dyn PhysicalExpr>,
+    pub schema: SchemaRef,
+    pub of: Type,
+}
+
+/// A session that holds the transaction of another one, while that one waits for a plan.
+pub(super) type Borrower = tokio::sync::Mutex<Option<Session>>;
+
+/// The part of a session that the functions in its plans can reach.
+pub(super) struct SessionHost {
+    pub gateway: Arc<GatewayContext>,
+    pub expects_writes: AtomicBool,
+    caller: Mutex<Caller>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Caller {
+    pub cancel: CancellationToken,
+    pub level: Level,
+    pub borrower: Weak<Borrower>,
+}
+
+/// The state of a statement that waits for its code.
+pub(super) struct Suspended {
+    level: Level,
+    running: Running,
+    named: NamedTables,
+    results: Vec<(String, Arc<dyn TableProvider>)>,
+    pinned: Option<StatementSnapshot>,
+}
+
+impl SessionHost {
+    pub fn caller(&self) -> MutexGuard<'_, Caller> {
+        self.caller.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Code {
+    pub(crate) fn new(gateway: &Arc<GatewayContext>) -> Self {
+        let host = SessionHost { gateway: Arc::clone(gateway), expects_writes: false.into(), caller: Mutex::default() };
+        Self {
+            host: Arc::new(host),
+            level: Level::default(),
+            running: Running::default(),
+            cache: Cache::default(),
+            source: None,
+        }
+    }
+
+    /// Forgets code that an error or a dropped future has left half-way.
+    pub(crate) fn reset(&mut self) {
+        (self.level, self.running, self.cache) = Default::default();
+        *self.host.caller() = Caller::default();
+    }
+
+    pub(crate) fn is_firing(&self) -> bool {
+        self.running.firing.is_some()
+    }
+
+    /// Whether the planned statement calls a volatile function, or an outer statement is about to change the table.
+    pub(crate) fn watches(&self, table: TableId) -> bool {
+        self.host.expects_writes.load(Ordering::Relaxed) || self.level.pending.iter().any(|(id, _)| *id == table)
+    }
+
+    pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
+        let refusal = || {
+            SqlError::new(
+                INSUFFICIENT_PRIVILEGE,
+                format!("cannot set parameter \"{name}\" within security-definer function"),
+            )
+        };
+        if self.level.is_in_definer { Err(refusal()) } else { Ok(()) }
+    }
+
+    pub(super) fn cancel(&self) -> CancellationToken {
+        self.host.caller().cancel.clone()
+    }
+
+    /// Shows the current level to the functions in plans.
+    pub(super) fn publish(&self) {
+        self.host.caller().level.clone_from(&self.level);
+    }
+}
+
+impl Session {
+    /// Executes a statement once, with its AFTER triggers.
+    pub(crate) async fn attempt(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if self.hides_chunks() {
+            Box::pin(self.empty_dropped_chunks(statement, cancel)).await?;
+        }
+        let may_fire =
+            changes_rows(statement) || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. });
+        self.code.running = Running { may_fire, ..Running::default() };
+        self.code.host.expects_writes.store(false, Ordering::Relaxed);
+        self.code.host.caller().cancel = cancel.clone();
+        self.code.publish();
+        match self.dispatch(statement, parameters, cancel).await {
+            copy @ Ok(Outcome::CopyIn(_)) => copy,
+            result => self.end_statement(result).await,
+        }
+    }
+
+    /// Fires the statement's AFTER triggers, and ends the transaction that was opened for its code.
+    pub(crate) async fn end_statement<T>(&mut self, mut result: Result<T, SqlError>) -> Result<T, SqlError> {
+        if self.transaction.is_none() {
+            self.gateway.table_locks.end(self.pid);
+        }
+        if !self.code.running.has_run_code {
+            return result;
+        }
+        if result.is_ok() && self.code.is_firing() {
+            result = Box::pin(self.fire_at_end()).await.and(result);
+        }
+        if self.code.level.depth == 0 {
+            self.code.cache = Cache::default();
+        }
+        if std::mem::take(&mut self.code.running).owns_transaction {
+            Box::pin(self.end_implicit(result.is_ok())).await?;
+        }
+        result
+    }
+
+    /// Gives the running statement a transaction, which its code shares.
+    pub(super) fn share_transaction(&mut self) {
+        self.code.running.has_run_code = true;
+        if self.transaction.is_none() {
+            let named = self.named.clone();
+            self.open(Extent::Message);
+            self.named = named;
+            self.code.running.owns_transaction = true;
+        }
+        self.transaction.iter_mut().for_each(OpenTransaction::share);
+    }
+
+    /// Gives a statement a new number after its code has run, so that its checks see the code's rows.
+    pub(crate) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
+        if let Some(open) = self.transaction.as_mut().filter(|_| self.code.running.has_run_code) {
+            open.continue_after(snapshot.command);
+            snapshot.command = open.next_command();
+        }
+    }
+
+    /// Sets the running statement aside. The caller must pass the state to [`Self::resume`].
+    pub(super) fn suspend(&mut self, may_commit: bool) -> Result<Suspended, SqlError> {
+        if self.code.level.depth >= DEPTH_MAX {
+            return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+                .with_hint(format!("Functions, procedures and triggers may nest at most {DEPTH_MAX} levels deep.")));
+        }
+        self.share_transaction();
+        let level = self.code.level.clone();
+        self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
+        let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
+        let (running, results) = (std::mem::take(&mut self.code.running), std::mem::take(&mut self.results));
+        Ok(Suspended { level, running, named: self.named.clone(), results, pinned })
+    }
+
+    pub(super) async fn resume<T>(
+        &mut self,
+        suspended: Suspended,
+        mut result: Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        if result.is_ok() {
+            result = Box::pin(self.end_run(false)).await.and(result);
+        }
+        self.transaction.iter_mut().for_each(OpenTransaction::settle);
+        let Suspended { level, running, named, results, pinned } = suspended;
+        (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
+        self.code.publish();
+        if let Some(open) = self.transaction.as_mut().filter(|_| pinned.is_some()) {
+            open.pin(pinned);
+        }
+        result
+    }
+}
+
+pub(super) fn changes_rows(statement: &Statement) -> bool {
+    if let Statement::Explain { options, statement } = statement {
+        return options.analyze && changes_rows(statement);
+    }
+    matches!(statement, Statement::Insert(_) | Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_))
+}
+
+/// Polls a future on a new stack when nested code has used much of the current one.
+pub(super) fn with_stack<'a, T: 'a>(mut work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
+    Box::pin(std::future::poll_fn(move |context| {
+        stacker::maybe_grow(STACK_BYTES_MIN, 2 * STACK_BYTES_MIN, || work.as_mut().poll(context))
+    }))
+}

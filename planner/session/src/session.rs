@@ -1,0 +1,345 @@
+//! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
+//! statements through a session, one at a time.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use datafusion::catalog::TableProvider;
+use datafusion::execution::memory_pool::MemoryPool;
+use datafusion::scalar::ScalarValue;
+use meridian_pgtypes::{Encoding, Format};
+use meridian_planner_base::activity::{Kept, KeptKind, Link, Present};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Notice, Notices, Outcome, OutputColumn};
+use meridian_planner_base::panics::caught;
+use meridian_planner_base::role_memory::limit_kib;
+use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
+use meridian_planner_catalog::actor::Actor;
+use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::parse::parse;
+use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_proto::sqlstate::{DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION};
+use meridian_proto::{CatalogVersion, SqlType};
+use tokio_util::sync::CancellationToken;
+
+use crate::context::GatewayContext;
+pub use crate::dml::bound_rows::Bound;
+use crate::dml::copy::CopyState;
+use crate::query::cursors::Cursors;
+use crate::routines::Code;
+pub use crate::statement_snapshot::meta_deadline;
+use crate::transaction::open::OpenTransaction;
+use crate::transaction::temporary::Temporary;
+
+/// Transaction status, as PostgreSQL's message ReadyForQuery reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionStatus {
+    /// `I`
+    Idle,
+    /// `T`
+    Open,
+    /// `E`: everything but ROLLBACK and COMMIT is refused with 25P02.
+    Failed,
+}
+
+/// A statement after analysis. It is planned again for each execution, since the catalog may have changed.
+#[derive(Clone)]
+pub struct Prepared {
+    pub statement: Statement,
+    /// Types of `$1`, `$2`, ...
+    pub parameters: Vec<SqlType>,
+    /// Columns of the result; `None` if the statement returns no rows.
+    pub columns: Option<Vec<OutputColumn>>,
+}
+
+pub struct Session {
+    pub(crate) gateway: Arc<GatewayContext>,
+    pub(crate) user: String,
+    pub(crate) database: String,
+    pub(crate) pid: i32,
+    /// Entry in the list of sessions; `None` until the session has a process number.
+    pub(crate) present: Option<Present>,
+    pub(crate) settings: Arc<Mutex<Settings>>,
+    pub(crate) prepared: HashMap<String, (Prepared, Option<Arc<Kept>>)>,
+    pub(crate) notices: Notices,
+    pub(crate) transaction: Option<OpenTransaction>,
+    pub(crate) copy: Option<CopyState>,
+    /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
+    pub(crate) named: NamedTables,
+    /// Results of the running statement's steps.
+    pub(crate) results: Vec<(String, Arc<dyn TableProvider>)>,
+    pub(crate) temporary: Option<Temporary>,
+    /// Whether a workspace of the session was taken, after which it runs no statement.
+    pub(crate) is_abandoned: bool,
+    pub(crate) cursors: Cursors,
+    pub(crate) code: Code,
+    /// The role that statements run as, and the catalog version for which its privileges were found.
+    pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
+}
+
+impl Session {
+    /// `startup` contains the client's start-up parameters, such as `application_name`, `TimeZone` and `options`.
+    pub fn new(
+        gateway: Arc<GatewayContext>,
+        user: String,
+        database: String,
+        startup: Vec<(String, String)>,
+    ) -> Result<Self, SqlError> {
+        let ours = |(name, _): &(String, String)| {
+            !matches!(name.as_str(), "user" | "database" | "replication") && !name.starts_with("_pq_.")
+        };
+        let startup: Vec<_> = startup.into_iter().filter(ours).collect();
+        let mut settings = Settings::new(&user, &startup)?;
+        settings.inherit_replication_factor(&gateway.cluster.catalog.current());
+        let memory_kib = gateway.cluster.catalog.current().role_by_name(&user).map_or(0, |role| limit_kib(&role));
+        if settings.number(ROLE_MEMORY) != memory_kib {
+            settings.describe(ROLE_MEMORY, memory_kib.to_string());
+        }
+        let (gateway, settings) = (gateway.of_role(&user, memory_kib), Arc::new(Mutex::new(settings)));
+        let pid = gateway.table_locks.unlisted_pid();
+        Ok(Self { pid, ..Self::with_settings(gateway, user, database, settings) })
+    }
+
+    pub(crate) fn with_settings(
+        gateway: Arc<GatewayContext>,
+        user: String,
+        database: String,
+        settings: Arc<Mutex<Settings>>,
+    ) -> Self {
+        Self {
+            code: Code::new(&gateway),
+            gateway,
+            user,
+            database,
+            pid: 0,
+            present: None,
+            settings,
+            prepared: HashMap::new(),
+            notices: Notices::default(),
+            transaction: None,
+            copy: None,
+            named: NamedTables::default(),
+            temporary: None,
+            is_abandoned: false,
+            results: Vec::new(),
+            cursors: Cursors::default(),
+            actor: Mutex::default(),
+        }
+    }
+
+    /// The client's role is no superuser, which the client is told.
+    pub fn begin_limited(&mut self) {
+        self.settings().begin_limited();
+    }
+
+    /// Sets the session's process number, which `pg_backend_pid()` returns, and lists the session as active.
+    pub fn identify(&mut self, pid: i32, peer: SocketAddr) {
+        self.pid = pid;
+        let activity = &self.gateway.activity;
+        self.present = Some(activity.enter(pid, &self.user, Some(peer), &self.settings, clock_us()));
+    }
+
+    /// Lets other sessions signal this one.
+    pub fn attach_link(&self, link: Box<dyn Link>) {
+        if let Some(present) = &self.present {
+            present.attach(link);
+        }
+    }
+
+    /// Sets the parameters that describe the port at which the client came in.
+    pub fn describe_server(&self, address: Option<SocketAddr>, has_tls: bool, connections_max: usize) {
+        let mut settings = self.settings();
+        if let Some(address) = address {
+            settings.describe("listen_addresses", address.ip().to_canonical().to_string());
+            settings.describe("port", address.port().to_string());
+        }
+        settings.describe("ssl", if has_tls { "on" } else { "off" }.to_owned());
+        settings.describe("max_connections", connections_max.to_string());
+    }
+
+    /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
+    pub fn begin_statement(&self, query: Option<&str>) {
+        if let Some(present) = &self.present {
+            present.begin(query, clock_us());
+        }
+    }
+
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    #[must_use]
+    pub fn database(&self) -> &str {
+        &self.database
+    }
+
+    pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Parses the text of a simple Query message, which may have several statements or none, or of a Parse message.
+    ///
+    /// A query with a cached plan is not parsed, since the plan is found by the text.
+    pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
+        if self.keeps_plans()
+            && let Some(fingerprint) =
+                Fingerprint::of(sql).filter(|fingerprint| self.gateway.plans.has_plans_of(fingerprint))
+        {
+            return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
+        }
+        parse(sql)
+    }
+
+    /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
+    pub async fn prepare(
+        &mut self,
+        statement: Statement,
+        parameter_types: &[Option<SqlType>],
+    ) -> Result<Prepared, SqlError> {
+        self.check_not_failed(&statement)?;
+        let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
+        Ok(Prepared { statement, parameters, columns })
+    }
+
+    /// Executes a statement. The returned rows must be read before the next call.
+    pub async fn execute(
+        &mut self,
+        prepared: &Prepared,
+        parameters: Vec<ScalarValue>,
+        cancel: CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_not_failed(&prepared.statement)?;
+        if parameters.len() != prepared.parameters.len() {
+            let (given, wanted) = (parameters.len(), prepared.parameters.len());
+            let message = format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
+            return Err(SqlError::new(PROTOCOL_VIOLATION, message));
+        }
+        let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
+        self.conclude(&prepared.statement, outcome)
+    }
+
+    /// Prepares and executes a statement with a single timestamp, for the simple protocol.
+    pub async fn run(&mut self, statement: Statement, cancel: CancellationToken) -> Result<Outcome, SqlError> {
+        self.check_not_failed(&statement)?;
+        let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
+        self.conclude(&statement, outcome)
+    }
+
+    fn conclude(&self, statement: &Statement, outcome: Result<Outcome, SqlError>) -> Result<Outcome, SqlError> {
+        // The next transaction may begin before the session rests.
+        if matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. }) {
+            self.gateway.locks.end(self.pid, true);
+        }
+        self.audit(statement, &outcome);
+        outcome
+    }
+
+    /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the
+    /// name is taken.
+    pub fn save_prepared(&mut self, name: &str, prepared: Prepared, is_from_sql: bool) -> Result<(), SqlError> {
+        if self.prepared.contains_key(name) {
+            return Err(SqlError::new(
+                DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{name}\" already exists"),
+            ));
+        }
+        let kind = KeptKind::Statement { types: prepared.parameters.iter().map(SqlType::oid).collect(), is_from_sql };
+        let listed = self.present.as_ref().map(|present| present.list(name, kind));
+        self.prepared.insert(name.to_owned(), (prepared, listed));
+        Ok(())
+    }
+
+    /// Finds a named prepared statement; fails with 26000 if there is none.
+    pub fn find_prepared(&self, name: &str) -> Result<Prepared, SqlError> {
+        let found = self.prepared.get(name).map(|(prepared, _)| prepared.clone());
+        found.ok_or_else(|| {
+            SqlError::new(INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"))
+        })
+    }
+
+    pub fn drop_prepared(&mut self, name: &str) -> bool {
+        self.prepared.remove(name).is_some()
+    }
+
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if notices.is_empty() {
+            return notices;
+        }
+        let settings = self.settings();
+        notices.into_iter().filter(|notice| settings.tells(notice.severity)).collect()
+    }
+
+    /// All parameters that a client is told when it connects.
+    pub fn reported_parameters(&self) -> Vec<(String, String)> {
+        self.settings().reported()
+    }
+
+    /// Parameters that changed since the client was last told their values.
+    pub fn take_changed_parameters(&mut self) -> Vec<(String, String)> {
+        self.settings().take_changed()
+    }
+
+    #[must_use]
+    pub fn format(&self) -> Format {
+        self.settings().format(self.transaction.as_ref().map(OpenTransaction::started_us))
+    }
+
+    /// The character encoding of the client's texts.
+    #[must_use]
+    pub fn client_encoding(&self) -> Encoding {
+        self.settings().client_encoding()
+    }
+
+    #[must_use]
+    pub fn statement_timeout(&self) -> Option<Duration> {
+        self.settings().statement_timeout()
+    }
+
+    /// The pool from which the session's statements reserve memory.
+    pub fn memory_pool(&self) -> Arc<dyn MemoryPool> {
+        Arc::clone(&self.gateway.runtime.memory_pool)
+    }
+
+    /// The value of an integer parameter in the parameter's own unit.
+    #[must_use]
+    pub fn number(&self, name: &str) -> u64 {
+        self.settings().number(name)
+    }
+
+    pub(crate) fn notice(&mut self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
+        let sqlstate = sqlstate.to_owned();
+        let notice = Notice { severity, sqlstate, message: message.into(), hint: None };
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+    }
+
+    /// Ends the session. An open transaction is aborted.
+    pub async fn close(mut self) {
+        self.copy = None;
+        self.rollback().await;
+        self.gateway.locks.end(self.pid, false);
+        self.gateway.table_locks.end(self.pid);
+        self.gateway.sequences.end_session(self.pid);
+    }
+
+    /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
+    /// that a transaction holds, such as its advisory locks.
+    pub fn rest(&mut self) {
+        let open = self.transaction.as_ref().filter(|open| open.is_block());
+        if let Some(present) = &self.present {
+            present.rest(
+                open.map(OpenTransaction::started_us),
+                open.is_some_and(OpenTransaction::has_failed),
+                clock_us(),
+            );
+        }
+        if open.is_none() {
+            self.gateway.locks.end(self.pid, true);
+        }
+    }
+}

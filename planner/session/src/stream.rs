@@ -1,0 +1,188 @@
+//! Streams that end when their statement is cancelled.
+
+use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::datatypes::SchemaRef;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::canceled;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::panics::caught;
+use meridian_planner_physical::heavy;
+use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::texts::texts_of;
+use meridian_proto::rows::batch_bytes;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+
+use crate::context::GatewayContext;
+
+/// How long a client may leave received rows without asking for more. After that, another statement gets the turn.
+const UNASKED_MAX: Duration = Duration::from_millis(200);
+/// Bytes of collected rows that need no reservation, so that short results pass beside a full pool.
+const UNRESERVED_BYTES: usize = 1 << 20;
+
+/// Awaits `work`, but drops it when the statement is cancelled.
+pub async fn cancellable<T, E: Into<SqlError>>(
+    cancel: &CancellationToken,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, SqlError> {
+    tokio::select! {
+        biased;
+        () = cancel.cancelled() => Err(canceled()),
+        result = work => result.map_err(Into::into),
+    }
+}
+
+pub fn check(cancel: &CancellationToken) -> Result<(), SqlError> {
+    if cancel.is_cancelled() { Err(canceled()) } else { Ok(()) }
+}
+
+/// Starts a plan. Dropping the stream ends the plan on all nodes. Cancelling ends the stream with 57014.
+pub(crate) fn start(
+    plan: Arc<dyn ExecutionPlan>,
+    gateway: &Arc<GatewayContext>,
+    cancel: &CancellationToken,
+) -> Result<RowStream, SqlError> {
+    let texts = texts_of(plan.as_ref());
+    let rows = match texts {
+        Texts::Long => in_turn(plan, Arc::clone(gateway)),
+        Texts::None | Texts::Short => run(plan, gateway, texts)?,
+    };
+    Ok(with_cancel(rows, cancel.clone()))
+}
+
+fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> Result<RowStream, SqlError> {
+    let tasks = gateway.tasks_for(texts);
+    Ok(if heavy::is_heavy(plan.as_ref()) {
+        heavy::run(plan, tasks, &gateway.heavy)
+    } else {
+        execute_stream(plan, tasks)?.map(|batch| batch.map_err(SqlError::from)).boxed()
+    })
+}
+
+/// Runs a plan with long texts when it gets a turn, since few such plans may run at once. The turn ends with the rows,
+/// or when the client stops asking for more. So a slow client blocks nobody.
+fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStream {
+    let begin = async move {
+        let permit = Arc::clone(&gateway.turns).acquire_owned().await.map_err(|_| canceled())?;
+        let rows = run(plan, &gateway, Texts::Long)?;
+        let turn = Arc::new(Turn { permit: Mutex::new(Some(permit)), steps: AtomicU64::new(0) });
+        tokio::spawn(end_unless_asked(Arc::downgrade(&turn)));
+        Ok::<_, SqlError>(stream::unfold((rows, turn), |(mut rows, turn)| async move {
+            turn.steps.fetch_add(1, Ordering::Relaxed);
+            let next = rows.next().await?;
+            turn.steps.fetch_add(1, Ordering::Relaxed);
+            Some((next, (rows, turn)))
+        }))
+    };
+    stream::once(begin).try_flatten().boxed()
+}
+
+/// The turn of a statement with long texts.
+struct Turn {
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Number of requests for rows plus number of answers. It is odd while a request is waiting.
+    steps: AtomicU64,
+}
+
+async fn end_unless_asked(turn: Weak<Turn>) {
+    let mut seen = 1;
+    loop {
+        tokio::time::sleep(UNASKED_MAX).await;
+        let Some(turn) = turn.upgrade() else { return };
+        let steps = turn.steps.load(Ordering::Relaxed);
+        if steps.is_multiple_of(2) && steps == seen {
+            drop(turn.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
+            return;
+        }
+        seen = steps;
+    }
+}
+
+fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStream {
+    Box::pin(stream::unfold(Some((rows, cancel)), |state| async move {
+        let (mut rows, cancel) = state?;
+        let next = tokio::select! {
+            biased;
+            () = cancel.cancelled() => Some(Err(canceled())),
+            next = caught(async { Ok(rows.next().await) }) => next.unwrap_or_else(|panicked| Some(Err(panicked))),
+        };
+        match next {
+            Some(Ok(batch)) => Some((Ok(batch), Some((rows, cancel)))),
+            // The stream ends after its first error, and drops everything that still runs.
+            Some(Err(error)) => Some((Err(error), None)),
+            None => None,
+        }
+    }))
+}
+
+/// A stream of rows that are in memory already.
+pub(crate) fn ready(batch: RecordBatch) -> RowStream {
+    Box::pin(stream::once(async move { Ok(batch) }))
+}
+
+/// Like [`ready`], for rows that stay counted until the stream is dropped.
+pub(crate) fn ready_within(batch: RecordBatch, memory: MemoryReservation) -> RowStream {
+    ready(batch)
+        .inspect(move |_| {
+            let _counted = &memory;
+        })
+        .boxed()
+}
+
+/// All rows of a stream as one batch, and the reservation that counts them.
+pub(crate) async fn collect(
+    mut rows: RowStream,
+    schema: &SchemaRef,
+    gateway: &GatewayContext,
+) -> Result<(RecordBatch, MemoryReservation), SqlError> {
+    let memory = MemoryConsumer::new("collected rows").register(&gateway.runtime.memory_pool);
+    let reserve = |bytes: usize| memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES));
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    while let Some(batch) = rows.try_next().await? {
+        bytes += batch_bytes(&batch);
+        reserve(bytes)?;
+        batches.push(batch);
+    }
+    drop(rows);
+    // Several batches are copied into one.
+    reserve(bytes * batches.len().min(2))?;
+    let all = concat_batches(schema, &batches)?;
+    reserve(bytes)?;
+    Ok((all, memory))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_stream_ends_with_57014() {
+        let rows: RowStream = Box::pin(stream::pending());
+        let cancel = CancellationToken::new();
+        let mut rows = with_cancel(rows, cancel.clone());
+        tokio::spawn(async move { cancel.cancel() });
+        let error = rows.next().await.unwrap().unwrap_err();
+        assert_eq!(error.sqlstate, "57014");
+        assert!(rows.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_panics_ends_with_an_error() {
+        fn broken() -> Result<RecordBatch, SqlError> {
+            std::panic::panic_any("string array")
+        }
+        let rows: RowStream = Box::pin(stream::once(async { broken() }));
+        let mut rows = with_cancel(rows, CancellationToken::new());
+        assert_eq!(rows.next().await.unwrap().unwrap_err().sqlstate, "XX000");
+        assert!(rows.next().await.is_none());
+    }
+}

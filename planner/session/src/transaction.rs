@@ -1,0 +1,352 @@
+//! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
+
+pub(crate) mod open;
+pub(crate) mod pending_ddl;
+pub(crate) mod savepoints;
+mod shared_snapshots;
+mod dropped_chunks;
+mod table_locks;
+pub(crate) mod temporary;
+mod abandoned;
+mod attempts;
+
+use std::sync::Arc;
+
+use meridian_client::cluster::LockWait;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_physical::source::ReadStamp;
+use meridian_planner_syntax::statement::{Isolation, Statement, TransactionModes};
+use meridian_proto::command::Command;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
+    READ_ONLY_SQL_TRANSACTION,
+};
+use meridian_proto::{CommandId, Refusal};
+use tokio_util::sync::CancellationToken;
+
+use self::open::{Extent, Health, OpenTransaction, end_pending};
+use crate::session::{Session, TransactionStatus};
+use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
+use crate::stream::cancellable;
+
+impl Session {
+    #[must_use]
+    pub fn transaction_status(&self) -> TransactionStatus {
+        match &self.transaction {
+            Some(open) if open.has_failed() => TransactionStatus::Failed,
+            Some(open) if open.is_block() => TransactionStatus::Open,
+            _ => TransactionStatus::Idle,
+        }
+    }
+
+    /// Starts an implicit transaction. It contains all statements of one simple Query message, or all messages up to a
+    /// Sync.
+    pub async fn begin_implicit(&mut self) {
+        if self.transaction.is_none() {
+            self.open(Extent::Message);
+        }
+    }
+
+    /// Ends an implicit transaction; fails if the commit does. Has no effect inside BEGIN.
+    pub async fn end_implicit(&mut self, commit: bool) -> Result<(), SqlError> {
+        if self.transaction.as_ref().is_none_or(OpenTransaction::is_block) {
+            return Ok(());
+        }
+        if commit {
+            return self.commit().await;
+        }
+        self.rollback().await;
+        Ok(())
+    }
+
+    /// Handles an error of a statement. An explicit transaction becomes failed, an implicit one is rolled back.
+    pub async fn on_error(&mut self) {
+        self.copy = None;
+        self.results.clear();
+        self.code.reset();
+        if let Some(open) = &mut self.transaction {
+            open.drop_statement();
+        }
+        match &mut self.transaction {
+            // ROLLBACK TO may need the transaction's whole state.
+            Some(open) if !open.savepoints.is_empty() => open.health = Health::Failed,
+            Some(open) if open.is_block() => {
+                open.health = Health::Failed;
+                self.cursors.end(false);
+                // Nothing can be committed any more, so others need not wait for the ROLLBACK.
+                open.discard(&self.gateway).await;
+            }
+            Some(_) => self.rollback().await,
+            None => {}
+        }
+        self.unlock_after_error().await;
+    }
+
+    pub(crate) fn check_not_failed(&self, statement: &Statement) -> Result<(), SqlError> {
+        let ends =
+            matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo { .. });
+        if ends || self.transaction_status() != TransactionStatus::Failed {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            IN_FAILED_SQL_TRANSACTION,
+            "current transaction is aborted, commands ignored until end of transaction block",
+        ))
+    }
+
+    pub(crate) fn open(&mut self, extent: Extent) {
+        let isolation = self.settings().text("default_transaction_isolation").to_owned();
+        let read_only = self.settings().text("default_transaction_read_only").to_owned();
+        let mut settings = self.settings();
+        settings.begin();
+        // These values come from the settings themselves, so they are always valid.
+        let _ = settings.set("transaction_isolation", &isolation, true);
+        let _ = settings.set("transaction_read_only", &read_only, true);
+        drop(settings);
+        self.named = NamedTables::default();
+        self.transaction = Some(OpenTransaction::new(extent, clock_us()));
+    }
+
+    pub(crate) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
+        match &mut self.transaction {
+            // Earlier statements of the same message become part of the transaction.
+            Some(open) if !open.is_block() => open.extent = Extent::Block,
+            Some(_) => self.notice("WARNING", ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"),
+            None => self.open(Extent::Block),
+        }
+        self.set_modes(modes, false)?;
+        let tag = if start { "START TRANSACTION" } else { "BEGIN" };
+        Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    /// SET TRANSACTION or SET SESSION CHARACTERISTICS.
+    pub(crate) fn set_modes(&mut self, modes: TransactionModes, session: bool) -> Result<(), SqlError> {
+        let began = self.transaction.as_ref().is_some_and(OpenTransaction::has_run);
+        if let Some(isolation) = modes.isolation {
+            check_isolation(isolation)?;
+            if began && !session && self.isolation() != isolation {
+                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+                return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, message));
+            }
+            let name = if session { "default_transaction_isolation" } else { "transaction_isolation" };
+            self.settings().set(name, isolation.name(), !session)?;
+        }
+        if let Some(read_only) = modes.read_only {
+            if began && !session && !read_only && self.is_read_only() {
+                return Err(SqlError::new(
+                    ACTIVE_SQL_TRANSACTION,
+                    "transaction read-write mode must be set before any query",
+                ));
+            }
+            let name = if session { "default_transaction_read_only" } else { "transaction_read_only" };
+            self.settings().set(name, if read_only { "on" } else { "off" }, !session)?;
+        }
+        Ok(())
+    }
+
+    /// Whether all statements of the open transaction read the same snapshot.
+    pub(crate) fn keeps_snapshot(&self) -> bool {
+        self.transaction.is_some() && self.isolation().keeps_snapshot()
+    }
+
+    fn isolation(&self) -> Isolation {
+        Isolation::parse(self.settings().text("transaction_isolation")).unwrap_or(Isolation::ReadCommitted)
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        let name = if self.transaction.is_some() { "transaction_read_only" } else { "default_transaction_read_only" };
+        self.settings().is_on(name)
+    }
+
+    pub(crate) fn check_may_write(&self, what: &str) -> Result<(), SqlError> {
+        if self.is_read_only() {
+            return Err(SqlError::new(
+                READ_ONLY_SQL_TRANSACTION,
+                format!("cannot execute {what} in a read-only transaction"),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn end(&mut self, commits: bool, chain: bool) -> Result<Outcome, SqlError> {
+        let Some(open) = &self.transaction else {
+            if chain {
+                let what = if commits { "COMMIT" } else { "ROLLBACK" };
+                return Err(SqlError::new(
+                    NO_ACTIVE_SQL_TRANSACTION,
+                    format!("{what} AND CHAIN can only be used in transaction blocks"),
+                ));
+            }
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
+            return Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
+        };
+        let (failed, implicit) = (open.has_failed(), !open.is_block());
+        if implicit {
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
+        }
+        let commits = commits && !failed;
+        let modes =
+            chain.then(|| TransactionModes { isolation: Some(self.isolation()), read_only: Some(self.is_read_only()) });
+        if commits {
+            self.commit().await?;
+        } else {
+            self.rollback().await;
+        }
+        if let Some(modes) = modes {
+            self.open(Extent::Block);
+            self.set_modes(modes, false)?;
+        }
+        Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
+    }
+
+    pub(crate) async fn commit(&mut self) -> Result<(), SqlError> {
+        if let Err(error) = self.before_commit().await {
+            self.rollback().await;
+            return Err(error);
+        }
+        let Some(open) = self.transaction.take() else { return Ok(()) };
+        let committed = self.commit_open(open).await;
+        self.gateway.table_locks.end(self.pid);
+        self.note_snapshot();
+        self.cursors.end(committed.is_ok());
+        self.settings().end(committed.is_ok());
+        committed
+    }
+
+    async fn before_commit(&mut self) -> Result<(), SqlError> {
+        self.check_workspaces_at_commit().await?;
+        self.cursors.hold().await?;
+        let Some(open) = &mut self.transaction else { return Ok(()) };
+        open.settle();
+        let has_ddl = !open.ddl.is_empty() || open.workspace.is_some() || !open.overlay.dropped_chunks.is_empty();
+        if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
+            return self.end_run(true).await;
+        }
+        self.end_run(false).await?;
+        Box::pin(self.check_deferred(true, &CancellationToken::new())).await?;
+        Box::pin(self.act_on_commit()).await?;
+        self.open_mut()?.drop_chunks_at_commit()?;
+        Box::pin(self.prepare_workspace()).await
+    }
+
+    async fn commit_open(&mut self, open: OpenTransaction) -> Result<(), SqlError> {
+        let OpenTransaction { writes, workspace, mut ddl, .. } = open;
+        let cluster = &self.gateway.cluster;
+        end_pending(&self.gateway, &mut ddl);
+        let sealed = self.seal_for(&mut ddl).await?;
+        let committed = match workspace {
+            Some(workspace) => {
+                writes.unwrap_or_else(|| self.gateway.transactions.begin()).commit_with(workspace, ddl).await
+            }
+            // The transaction has either DDL or rows. Its locks end last.
+            None => {
+                async {
+                    if !ddl.is_empty() {
+                        cluster.meta.propose(Command::Batch(ddl), meta_deadline()).await?;
+                    }
+                    if let Some(writes) = writes {
+                        writes.commit().await?;
+                    }
+                    Ok(())
+                }
+                .await
+            }
+        };
+        if committed.as_ref().is_err_and(|refusal| !matches!(refusal, Refusal::OutcomeUnknown(_))) {
+            cluster.reopen(sealed);
+        }
+        Ok(committed?)
+    }
+
+    pub(crate) async fn rollback(&mut self) {
+        self.cursors.end(false);
+        let Some(mut open) = self.transaction.take() else { return };
+        open.discard(&self.gateway).await;
+        self.gateway.table_locks.end(self.pid);
+        self.note_snapshot();
+        self.settings().end(false);
+    }
+
+    /// Gets a timestamp and the catalog for the next statement (R1, R2).
+    pub(crate) async fn statement_snapshot(
+        &mut self,
+        cancel: &CancellationToken,
+    ) -> Result<StatementSnapshot, SqlError> {
+        if let Some(open) = &mut self.transaction
+            && let Some(pinned) = open.pinned.clone()
+        {
+            return Ok(StatementSnapshot { command: open.next_command(), ..pinned });
+        }
+        let keeps = self.keeps_snapshot();
+        let (snapshot, version, view) = match self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps)
+        {
+            Some((snapshot, version)) => (
+                snapshot,
+                version,
+                cancellable(cancel, self.gateway.cluster.catalog.wait_for(version, meta_deadline())).await?,
+            ),
+            None => cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?,
+        };
+        self.check_workspaces()?;
+        let mut command = CommandId(0);
+        if let Some(open) = &mut self.transaction {
+            open.settle();
+            if keeps && let Some(table) = self.named.changed_in(&view) {
+                return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
+            }
+            if keeps
+                && let Some(before) = open.last_view.replace(Arc::clone(&view))
+                && let Some(table) = self.named.shrunk_since(&before, &view)
+            {
+                return Err(Refusal::Conflict(format!("chunks of table \"{table}\" were dropped")).into());
+            }
+            open.snapshot = keeps.then_some((snapshot, version));
+            if keeps {
+                open.first_view.get_or_insert_with(|| Arc::clone(&view));
+            }
+            command = open.next_command();
+            self.note_snapshot();
+        }
+        Ok(StatementSnapshot { ts: snapshot, version, view, command, unseen: command })
+    }
+
+    /// The open transaction of a statement that always runs in one.
+    pub(crate) fn open_mut(&mut self) -> Result<&mut OpenTransaction, SqlError> {
+        self.transaction.as_mut().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement needs a transaction"))
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.transaction.as_ref().is_none_or(|open| open.extent == Extent::Statement)
+    }
+
+    /// Whether the session is between BEGIN and the end of that transaction.
+    pub(crate) fn is_in_block(&self) -> bool {
+        self.transaction.as_ref().is_some_and(OpenTransaction::is_block)
+    }
+
+    pub(crate) fn lock_wait(&self) -> LockWait {
+        self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost)
+    }
+
+    /// The snapshot, version and own writes that a statement reads by.
+    pub(crate) fn read_stamp(&self, snapshot: &StatementSnapshot) -> ReadStamp {
+        let own = self.transaction.as_ref().and_then(|open| open.writes.as_ref());
+        ReadStamp {
+            snapshot: snapshot.ts,
+            version: snapshot.version,
+            own: own.map(|writes| (writes.id(), snapshot.unseen)),
+            query: self.gateway.next_query(),
+        }
+    }
+}
+
+fn check_isolation(isolation: Isolation) -> Result<(), SqlError> {
+    if isolation == Isolation::Serializable {
+        return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
+            .with_hint("REPEATABLE READ is snapshot isolation."));
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Ends a session whose workspaces were taken because its access node counted as dead (R16). Its temporary tables and
+//! the tables of its transaction are gone then, and their names would find lasting tables instead.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::Refusal;
+use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, TRANSACTION_RESOLUTION_UNKNOWN};
+
+use super::open::Extent;
+use super::temporary::Temporary;
+use crate::session::Session;
+
+impl Session {
+    /// Fails if a workspace was taken. A view that was obtained before a successful check has all of them.
+    pub(crate) fn check_workspaces(&mut self) -> Result<(), SqlError> {
+        let open = self.transaction.as_ref();
+        let has_lost_transaction = open.and_then(|open| open.workspace.as_ref()).is_some_and(|own| own.is_taken());
+        let is_alone = open.is_some_and(|open| open.extent == Extent::Statement);
+        // The loss is remembered, since a rollback forgets the transaction's workspace.
+        self.is_abandoned |=
+            self.temporary.as_ref().is_some_and(Temporary::is_taken) || (has_lost_transaction && !is_alone);
+        if let Some(error) = self.reason_to_end() {
+            return Err(error);
+        }
+        // A statement that is its own transaction has lost nothing that its client knows of, and is run again.
+        if has_lost_transaction {
+            return Err(Refusal::Conflict("the access node was taken for dead".to_owned()).into());
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_workspaces`]. A transaction with DDL asks the cluster, since this node's view may lag.
+    pub(crate) async fn check_workspaces_at_commit(&mut self) -> Result<(), SqlError> {
+        if self.transaction.as_ref().is_some_and(|open| open.workspace.is_some() && open.extent != Extent::Statement) {
+            Box::pin(self.describing_catalog(true)).await?;
+        }
+        self.check_workspaces()
+    }
+
+    /// The error with which the connection ends after a failed request, if it must end. The outcome of a commit that is
+    /// unknown must be told first, so the session ends with the next request then.
+    pub fn fatal_after(&mut self, error: &SqlError) -> Option<SqlError> {
+        let is_known = error.sqlstate != TRANSACTION_RESOLUTION_UNKNOWN;
+        self.check_workspaces().err().and(self.reason_to_end()).filter(|_| is_known)
+    }
+
+    fn reason_to_end(&self) -> Option<SqlError> {
+        self.is_abandoned.then(|| {
+            SqlError::new(ADMIN_SHUTDOWN, "terminating connection because its access node was taken for dead")
+                .with_detail("The session's temporary tables and uncommitted schema changes were dropped.")
+                .with_hint("Connect again.")
+        })
+    }
+}

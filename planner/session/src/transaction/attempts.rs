@@ -1,0 +1,219 @@
+//! Runs a statement until it meets no concurrent change (R20). A failed attempt is undone, and the next one reads a new
+//! snapshot. Only REPEATABLE READ shows the conflict to its client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::LockWait;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_syntax::routines::statement::CodeStatement;
+use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::roles::RoleStatement;
+use meridian_proto::CatalogVersion;
+use meridian_proto::sqlstate::{
+    DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE,
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::open::{Extent, OpenTransaction};
+use crate::session::Session;
+use crate::stream::cancellable;
+
+/// Most attempts of a statement. Each writer of a contended row may win before this one does.
+const ATTEMPTS_MAX: u32 = 500;
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// Longest wait for a claim by a transaction that others may wait for, where no lock shows the wait to the search for
+/// deadlocks.
+const UNSEEN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How a statement is run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetryPolicy {
+    /// The statement reads no snapshot, or cannot be repeated.
+    Once,
+    Repeated,
+    /// The statement has several steps, so it needs a transaction around it.
+    InTransaction,
+}
+
+impl Session {
+    pub(crate) async fn run_statement(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_workspaces()?;
+        if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
+            return Ok(outcome);
+        }
+        match self.retry_policy(statement) {
+            RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
+            policy => Box::pin(self.repeat(policy, statement, parameters, cancel)).await,
+        }
+    }
+
+    /// Names every statement, so that a new one does not compile without a policy.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn retry_policy(&self, statement: &Statement) -> RetryPolicy {
+        match statement {
+            Statement::Insert(_) if self.acts_on_commit() => RetryPolicy::InTransaction,
+            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
+                RetryPolicy::Repeated
+            }
+            Statement::Query(_)
+            | Statement::LockingQuery(_)
+            | Statement::Insert(_)
+            | Statement::Change(_)
+            | Statement::CopyFrom(_)
+            | Statement::CopyTo(_)
+            | Statement::LockTables(_)
+            | Statement::AlterCompression(_) => RetryPolicy::Repeated,
+            Statement::Merge(_)
+            | Statement::Steps(_)
+            | Statement::Truncate { .. }
+            | Statement::CreateTable(_)
+            | Statement::CreateTableAs(_)
+            | Statement::Continuous(_)
+            | Statement::DropTable { .. }
+            | Statement::AlterTable(_)
+            | Statement::ChangeSpace(_)
+            | Statement::CreateObject(_)
+            | Statement::AlterObject(_)
+            | Statement::DropObjects(_)
+            | Statement::Comment { .. }
+            | Statement::DiscardTemporary => RetryPolicy::InTransaction,
+            Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
+            Statement::ComputedCall(call) if call.is_repeated => RetryPolicy::InTransaction,
+            Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
+            Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
+            Statement::Begin { .. }
+            | Statement::Call(_)
+            | Statement::CloseCursor { .. }
+            | Statement::Code(_)
+            | Statement::Commit { .. }
+            | Statement::ComputedCall(_)
+            | Statement::CreateExtension { .. }
+            | Statement::CreateHypertable(_)
+            | Statement::Deallocate { .. }
+            | Statement::Declare(_)
+            | Statement::DiscardAll
+            | Statement::Execute { .. }
+            | Statement::Explain { .. }
+            | Statement::Fetch { .. }
+            | Statement::ImportSnapshot { .. }
+            | Statement::Nothing { .. }
+            | Statement::Prepare { .. }
+            | Statement::Refused(_)
+            | Statement::Release { .. }
+            | Statement::Reset { .. }
+            | Statement::Role(_)
+            | Statement::Rollback { .. }
+            | Statement::RollbackTo { .. }
+            | Statement::Savepoint { .. }
+            | Statement::Set { .. }
+            | Statement::SetConstraints { .. }
+            | Statement::SetTransaction { .. }
+            | Statement::Show { .. }
+            | Statement::ShowAll
+            | Statement::Vacuum { .. } => RetryPolicy::Once,
+        }
+    }
+
+    async fn repeat(
+        &mut self,
+        policy: RetryPolicy,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        // A statement at a snapshot that others have chosen would meet the same conflict again.
+        if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
+            return Box::pin(self.attempt(statement, parameters, cancel)).await;
+        }
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            self.named = NamedTables::default();
+            let mark = self.transaction.as_mut().map(OpenTransaction::mark);
+            let result = match (policy, &mark) {
+                (RetryPolicy::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
+                _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
+            };
+            match result {
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
+                Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
+                result => return result,
+            }
+            if let Some(mark) = mark {
+                self.go_back(mark).await?;
+            }
+            cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
+        }
+    }
+
+    async fn run_alone(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.open(Extent::Statement);
+        let result = self.attempt(statement, parameters, cancel).await;
+        self.end_implicit(result.is_ok()).await?;
+        result
+    }
+
+    /// Waits until no table of the statement is claimed by another transaction.
+    async fn wait_for_turn(&mut self, attempts: u32) -> Result<(), SqlError> {
+        // The first conflicts have mostly waited for a lock already.
+        if attempts > 8 {
+            tokio::time::sleep(PAUSE_MAX.min(Duration::from_millis((attempts / 8).into()))).await;
+        }
+        let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
+        let mut view = gateway.cluster.catalog.current();
+        while let Some(table) = self.claimed_by_other(&view) {
+            if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
+                if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
+                    && view.claimant(table).is_some_and(|of| of.stages.is_none())
+                {
+                    // The transaction came just before the claim, so the claimant waits for it (R17).
+                    return self.check_unclaimed(&view);
+                }
+                // The claimant has locked every chunk. Waiting for one of them lets a deadlock be found.
+                let chunk = view.chunks_of(table).map(|chunk| chunk.id).min();
+                if let Some(chunk) = chunk {
+                    writes.wait_for_chunk(chunk, wait).await?;
+                }
+                if chunk.is_none() && started.elapsed() > UNSEEN_WAIT_MAX {
+                    return Err(SqlError::new(
+                        DEADLOCK_DETECTED,
+                        "deadlock presumed: a concurrent schema change does not end",
+                    ));
+                }
+            }
+            self.wait_for_claimant(&view, table).await?;
+            if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
+                return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+            }
+            let next =
+                gateway.cluster.catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + PAUSE_MAX);
+            view = next.await.unwrap_or(view);
+        }
+        Ok(())
+    }
+}
+
+/// Whether another session has created the object of an IF NOT EXISTS between the check and the commit.
+fn has_lost_race(statement: &Statement, error: &SqlError) -> bool {
+    matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE)
+        && match statement {
+            Statement::CreateObject(create) => create.if_not_exists,
+            Statement::CreateTableAs(create) => create.if_not_exists,
+            _ => false,
+        }
+}

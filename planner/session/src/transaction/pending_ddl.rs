@@ -1,0 +1,261 @@
+//! DDL within a transaction (R16). The session keeps the commands for COMMIT, and shows their effects in its overlay.
+//! Data nodes must store the transaction's rows meanwhile, so new tables and new columns exist in a workspace.
+
+use std::sync::Arc;
+
+use meridian_client::cluster::{CatalogView, OwnWorkspace, Transaction};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::without_hidden;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+use meridian_proto::workspace::{Claim, WorkspaceStep};
+use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, Ts};
+use tokio_util::sync::CancellationToken;
+
+use super::open::OpenTransaction;
+use crate::ddl::hypertable::seals_of;
+use crate::session::Session;
+use crate::statement_snapshot::meta_deadline;
+use crate::stream::cancellable;
+
+impl OpenTransaction {
+    /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
+    pub(crate) fn push(&mut self, view: &CatalogView, mut command: Command) {
+        let overlay = &mut self.overlay;
+        match &mut command {
+            Command::AlterTable { table, from } => {
+                if overlay.created.contains(&table.id) || self.claimed.contains(&table.id) {
+                    *from = SchemaVersion(0);
+                }
+                table.schema.columns.retain(|column| !column.is_hidden());
+                let mut shown = Table::clone(table);
+                let before = overlay.altered.get(&table.id).into_iter().flat_map(|before| &before.schema.columns);
+                shown.schema.columns.extend(before.filter(|column| column.is_hidden()).cloned());
+                overlay.altered.insert(table.id, Arc::new(shown));
+            }
+            Command::DropTable { namespace, name, .. } => {
+                if let Some(table) = overlay.find(view, namespace, name) {
+                    let owned = overlay.objects_of(view).filter(|object| object.owning_table() == Some(table.id));
+                    let owned: Vec<u32> = owned.map(|object| object.oid).collect();
+                    overlay.dropped_objects.extend(owned);
+                    overlay.dropped.push(table.id);
+                }
+            }
+            Command::CreateObject { object, .. } | Command::AlterObject(object) => {
+                overlay.objects.retain(|other| other.oid != object.oid);
+                overlay.objects.push(Arc::new(object.clone()));
+            }
+            Command::DropObject { oid } => overlay.dropped_objects.push(*oid),
+            Command::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
+            Command::SetComment(comment) => overlay.comments.push(comment.clone()),
+            _ => {}
+        }
+        self.ddl.push(command);
+    }
+}
+
+impl Session {
+    /// Keeps a command for the commit.
+    pub(crate) fn keep(&mut self, command: Command) -> Result<(), SqlError> {
+        let view = self.gateway.cluster.catalog.current();
+        self.open_mut()?.overlay.temporary = self.temporary.as_ref().map(|temporary| temporary.namespace());
+        self.open_mut()?.push(&view, command);
+        Ok(())
+    }
+
+    /// Keeps a table's new definition for the commit. Changed columns must be [stored](Self::store_columns) next.
+    pub(crate) fn keep_table(&mut self, table: Table) -> Result<(), SqlError> {
+        self.keep(Command::AlterTable { from: table.schema.version, table: Box::new(table) })
+    }
+
+    /// OID of the transaction's workspace, which is opened at its first use.
+    pub(crate) async fn workspace(&mut self) -> Result<u32, SqlError> {
+        if let Some(workspace) = &self.open_mut()?.workspace {
+            return Ok(workspace.oid());
+        }
+        let workspace = self.gateway.transactions.open_workspace(self.gateway.node).await?;
+        Ok(self.open_mut()?.workspace.insert(workspace).oid())
+    }
+
+    /// Applies a command that changes only the transaction's own part of the catalog. Returns the view after it.
+    pub(crate) async fn propose_private(&mut self, command: Command) -> Result<(Reply, Arc<CatalogView>), SqlError> {
+        let cluster = &self.gateway.cluster;
+        let (reply, version) =
+            cluster.meta.propose(command, meta_deadline()).await.map_err(|refusal| match refusal {
+                // R25: nothing is committed either way.
+                Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
+                refusal => refusal,
+            })?;
+        Ok((reply, cluster.catalog.wait_for(version, meta_deadline()).await?))
+    }
+
+    /// The first of `count` new OIDs.
+    pub(crate) async fn allocate_oids(&mut self, count: usize) -> Result<u32, SqlError> {
+        match self.propose_private(Command::AllocateOids { count: count as u32 }).await? {
+            (Reply::Oid(first), _) => Ok(first),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID")),
+        }
+    }
+
+    /// Waits for the transactions that have written to a table, and locks all its rows.
+    pub(crate) async fn lock_table(
+        &mut self,
+        table: TableId,
+        unchanged_since: Option<Ts>,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.keep_writers_out(table, cancel).await?;
+        let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
+        let view = gateway.cluster.catalog.current();
+        self.check_unclaimed(&view)?;
+        let mut chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
+        chunks.sort_unstable();
+        let pid = self.pid;
+        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
+        for chunk in chunks {
+            cancellable(cancel, writes.lock_all(chunk, unchanged_since, wait)).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes data nodes store a table in the transaction's definition. An existing table is claimed for that: others
+    /// wait for the end of the transaction, and its statements see every row that will ever be committed before (R17).
+    pub(crate) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.keep_writers_out(id, cancel).await?;
+        let mut view = self.gateway.cluster.catalog.current();
+        let dropped = || Refusal::Conflict(format!("table {id} was dropped"));
+        let stored = view.stored_table(id).ok_or_else(dropped)?;
+        let open = self.open_mut()?;
+        let is_own = open.overlay.created.contains(&id) || open.claimed.contains(&id);
+        let table = open.overlay.altered.get(&id).or(view.table(id)).cloned().ok_or_else(dropped)?;
+        let (mut table, columns) = fitted(table, &stored);
+        if !is_own || columns != fitted(Arc::clone(&stored), &stored).1 {
+            let version = if is_own { stored.schema.version } else { table.schema.version };
+            let step = WorkspaceStep::Claim(Claim { table: id, schema: TableSchema { version, columns } });
+            let oid = self.workspace().await?;
+            (_, view) = self.propose_private(Command::Workspace { oid, step }).await?;
+        }
+        table.schema.version = view.stored_table(id).ok_or_else(dropped)?.schema.version;
+        let name = path(&table);
+        let open = self.open_mut()?;
+        open.overlay.altered.insert(id, Arc::new(table));
+        if is_own {
+            return Ok(());
+        }
+        open.claimed.push(id);
+        let kept = open.snapshot.map(|(snapshot, _)| snapshot);
+        self.lock_table(id, kept, cancel).await?;
+        if kept.is_some() {
+            self.check_no_newer_rows(&name, cancel).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails with 40001 if a table has rows that a REPEATABLE READ transaction cannot see. No row was deleted since its
+    /// snapshot, so the numbers of rows tell.
+    pub(crate) async fn check_no_newer_rows(
+        &mut self,
+        table: &str,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let query = format!("SELECT count(*) FROM {table}");
+        let seen = self.rows_of(&query, cancel).await?;
+        let kept = self.open_mut()?.snapshot.take();
+        let newest = self.rows_of(&query, cancel).await;
+        self.open_mut()?.snapshot = kept;
+        if newest? != seen {
+            return Err(Refusal::Conflict(format!("rows have come into table {table}")).into());
+        }
+        Ok(())
+    }
+
+    /// Brings the stored columns back in line after the transaction went back to a mark.
+    pub(crate) async fn restore_stored_columns(&mut self) -> Result<(), SqlError> {
+        let view = self.gateway.cluster.catalog.current();
+        let OpenTransaction { overlay, claimed, .. } = self.open_mut()?;
+        let dimensions = |table: Option<&Arc<Table>>| Some(table?.hypertable()?.space.clone());
+        if overlay.created.iter().any(|id| dimensions(overlay.altered.get(id)) != dimensions(view.table(*id))) {
+            return Err(SqlError::unsupported(
+                "cannot roll back to a savepoint between CREATE TABLE and the table's dimensions",
+            ));
+        }
+        for id in [&overlay.created[..], claimed].concat() {
+            self.store_columns(id, &CancellationToken::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a transaction with DDL and rows the workspace that joins them in one commit.
+    pub(crate) async fn prepare_workspace(&mut self) -> Result<(), SqlError> {
+        let view = self.gateway.cluster.catalog.current();
+        let open = self.open_mut()?;
+        if open.ddl.is_empty() || !open.writes.as_ref().is_some_and(Transaction::has_writes) {
+            return Ok(());
+        }
+        // A seal may end while the decision is awaited. A claim keeps its table empty.
+        let sealed: Vec<TableId> =
+            open.ddl.iter_mut().filter_map(|command| seals_of(command, &view)).map(|(table, _)| table.id).collect();
+        for id in sealed {
+            self.store_columns(id, &CancellationToken::new()).await?;
+        }
+        self.workspace().await.map(drop)
+    }
+
+    /// A table of the statement that another transaction has claimed.
+    pub(crate) fn claimed_by_other(&self, view: &CatalogView) -> Option<TableId> {
+        view.workspaces().find(|workspace| !workspace.claims.is_empty()).filter(|_| !self.is_reader())?;
+        let own = self.transaction.as_ref().and_then(|open| open.workspace.as_ref()).map(OwnWorkspace::oid);
+        self.named
+            .ids()
+            .into_iter()
+            .find(|table| view.claimant(*table).is_some_and(|workspace| Some(workspace.oid) != own))
+    }
+
+    /// Fails with 40001 if the statement must wait for a schema change.
+    pub(crate) fn check_unclaimed(&self, view: &CatalogView) -> Result<(), SqlError> {
+        let Some(table) = self.claimed_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
+        Err(Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
+    }
+}
+
+/// A definition with the stored columns that it lacks as hidden ones, and the columns to store for it. Nothing is
+/// narrowed before the commit: no column is removed, and none begins to refuse NULL.
+fn fitted(table: Arc<Table>, stored: &Table) -> (Table, Vec<Column>) {
+    let mut table = Arc::unwrap_or_clone(without_hidden(table));
+    for column in &stored.schema.columns {
+        if table.schema.column(column.id).is_none() {
+            let name = format!("{HIDDEN_PREFIX}{}", column.id);
+            table.schema.columns.push(Column {
+                name,
+                not_null: false,
+                default: None,
+                modifier: None,
+                ..column.clone()
+            });
+            table.last_column = table.last_column.max(column.id);
+        }
+    }
+    let to_store = |column: &Column| {
+        let not_null = column.not_null && stored.schema.column(column.id).is_some_and(|stored| stored.not_null);
+        Column { not_null, default: None, ..column.clone() }
+    };
+    let columns = table.schema.columns.iter().map(to_store).collect();
+    (table, columns)
+}
+
+/// The table and column that own a sequence.
+pub(crate) fn sequence_owner(object: &Object) -> Option<(TableId, ColumnId)> {
+    match &object.kind {
+        ObjectKind::Sequence(sequence) => sequence.owner,
+        _ => None,
+    }
+}
+
+/// A table's name with its schema, for the text of a statement.
+pub(crate) fn path(table: &Table) -> String {
+    format!("{}.{}", quote_identifier(&table.namespace), quote_identifier(&table.name))
+}

@@ -1,0 +1,132 @@
+//! Savepoints. The session restores its own part of a transaction, which are tables and settings. Data nodes discard
+//! the rows that they received since the savepoint.
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::settings::Settings;
+use meridian_planner_base::table_locks::next_number;
+use meridian_planner_catalog::statement_catalog::Overlay;
+use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
+use meridian_proto::{CommandId, Refusal};
+
+use super::open::{Health, OpenTransaction, end_pending};
+use crate::dml::constraint_checker::Modes;
+use crate::session::Session;
+
+pub(crate) struct Savepoint {
+    name: String,
+    mark: Mark,
+    settings: Settings,
+    cursors: u64,
+}
+
+/// A point in a transaction to which it can go back.
+#[derive(Clone)]
+pub(crate) struct Mark {
+    ddl_count: usize,
+    overlay: Overlay,
+    constraints: Modes,
+    /// Whether the transaction had already sent rows to data nodes, or locked any.
+    had_writes: bool,
+    /// Number of the next statement.
+    command: u32,
+    /// Number below those of all later table locks.
+    table_locks: u64,
+}
+
+fn outside(what: &str) -> SqlError {
+    SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))
+}
+
+impl Session {
+    fn block(&mut self, what: &str) -> Result<&mut OpenTransaction, SqlError> {
+        self.transaction.as_mut().filter(|open| open.is_block()).ok_or_else(|| outside(what))
+    }
+
+    pub(crate) fn savepoint(&mut self, name: &str) -> Result<Outcome, SqlError> {
+        let (settings, cursors) = (self.settings().clone(), self.cursors.mark());
+        let open = self.block("SAVEPOINT")?;
+        let savepoint = Savepoint { name: name.to_owned(), mark: open.mark(), settings, cursors };
+        open.savepoints.push(savepoint);
+        Ok(Outcome::Done { tag: "SAVEPOINT".to_owned() })
+    }
+
+    /// Removes the savepoint and all later ones. The changes since then are kept.
+    pub(crate) fn release(&mut self, name: &str) -> Result<Outcome, SqlError> {
+        let open = self.block("RELEASE SAVEPOINT")?;
+        let place = open.savepoint(name)?;
+        open.savepoints.truncate(place);
+        Ok(Outcome::Done { tag: "RELEASE".to_owned() })
+    }
+
+    /// Undoes all changes since the savepoint. The savepoint itself is kept, and can be used again.
+    pub(crate) async fn rollback_to(&mut self, name: &str) -> Result<Outcome, SqlError> {
+        let open = self.block("ROLLBACK TO SAVEPOINT")?;
+        let place = open.savepoint(name)?;
+        let savepoint = &open.savepoints[place];
+        let (mark, settings, cursors) = (savepoint.mark.clone(), savepoint.settings.clone(), savepoint.cursors);
+        open.savepoints.truncate(place + 1);
+        self.go_back(mark).await?;
+        self.open_mut()?.health = Health::Sound;
+        self.settings().go_back_to(settings);
+        self.cursors.end_since(cursors);
+        Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
+    }
+
+    /// Undoes the rows and the DDL since a mark.
+    pub(crate) async fn go_back(&mut self, mark: Mark) -> Result<(), SqlError> {
+        let Some(open) = &mut self.transaction else { return Ok(()) };
+        // A COPY that is dropped while it checks keys takes the transaction's writes with it.
+        if mark.had_writes && open.writes.is_none() {
+            return Err(Refusal::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
+        }
+        open.inserts_mut().run = None;
+        open.deferred.take();
+        end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
+        open.overlay = mark.overlay;
+        open.deferral.modes = mark.constraints;
+        if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.claimed.is_empty()) {
+            writes.abort().await;
+        }
+        if let Some(writes) = &mut open.writes {
+            writes.undo(CommandId(mark.command)).await?;
+        }
+        open.hide_chunks_again();
+        Box::pin(self.restore_stored_columns()).await?;
+        self.unlock_tables_since(mark.table_locks).await
+    }
+
+    /// Releases the table locks since a failed transaction's last savepoint. Without one, all its locks end.
+    pub(crate) async fn unlock_after_error(&mut self) {
+        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.mark.table_locks) {
+            // ROLLBACK TO tries again.
+            Some(mark) => drop(self.unlock_tables_since(mark).await),
+            None => {
+                self.gateway.table_locks.end(self.pid);
+                self.gateway.locks.end(self.pid, true);
+            }
+        }
+    }
+}
+
+impl OpenTransaction {
+    pub(crate) fn mark(&mut self) -> Mark {
+        self.settle();
+        Mark {
+            ddl_count: self.ddl.len(),
+            overlay: self.overlay.clone(),
+            constraints: self.deferral.modes.clone(),
+            had_writes: self.writes.is_some(),
+            command: self.command,
+            table_locks: next_number(),
+        }
+    }
+
+    /// The index of the newest savepoint with this name.
+    fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
+        let place = self.savepoints.iter().rposition(|savepoint| savepoint.name == name);
+        place.ok_or_else(|| {
+            SqlError::new(INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
+    }
+}

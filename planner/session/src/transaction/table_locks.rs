@@ -1,0 +1,421 @@
+//! The table locks of a session: those of its writes and its DDL, and LOCK TABLE (R32). Queries take none, since they
+//! read a snapshot. A statement that has waited starts from the catalog that the lock's holder has left.
+
+use std::sync::Arc;
+
+use meridian_client::cluster::{CatalogView, LockWait, OwnWorkspace};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::table_locks::{Turn, next_number};
+use meridian_planner_catalog::relation::Relation;
+use meridian_planner_catalog::statement_catalog::{NamedTables, PUBLIC, StatementCatalog};
+use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::statement::{LockTables, Statement};
+use meridian_planner_syntax::statements::locking::LockingQuery;
+use meridian_planner_syntax::statements::writes::Steps;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::continuous::INTERNAL;
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{
+    CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, INVALID_SCHEMA_NAME, LOCK_NOT_AVAILABLE, NO_ACTIVE_SQL_TRANSACTION,
+    WRONG_OBJECT_TYPE,
+};
+use meridian_proto::table_lock::{LockMode, TableLock};
+use meridian_proto::workspace::{WorkspaceStep, workspace_of};
+use meridian_proto::{Refusal, TableId};
+use tokio_util::sync::CancellationToken;
+
+use crate::dml::constraint_checker::ConstraintChecker;
+use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::cancellable;
+
+/// A table that a statement names, and the weak mode in which the statement locks it.
+type Target<'a> = (&'a Name, LockMode);
+
+impl Session {
+    /// The snapshot and catalog of a statement that writes to a table.
+    pub(crate) async fn snapshot_to_write(
+        &mut self,
+        name: &Name,
+        cancel: &CancellationToken,
+    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
+        self.snapshot_with_locks(&[(name, LockMode::RowExclusive)], cancel).await
+    }
+
+    /// The snapshot of a statement that locks rows.
+    pub(crate) async fn snapshot_to_lock_rows(
+        &mut self,
+        query: &LockingQuery,
+        cancel: &CancellationToken,
+    ) -> Result<StatementSnapshot, SqlError> {
+        let targets: Vec<Target<'_>> = query.targets.iter().map(|target| (&target.name, LockMode::RowShare)).collect();
+        Ok(self.snapshot_with_locks(&targets, cancel).await?.0)
+    }
+
+    /// The snapshot of all steps of a statement. No step can take a newer one, so all their tables are locked first.
+    pub(crate) async fn snapshot_of_steps(
+        &mut self,
+        steps: &Steps,
+        cancel: &CancellationToken,
+    ) -> Result<StatementSnapshot, SqlError> {
+        Ok(self.snapshot_with_locks(&targets_of(steps), cancel).await?.0)
+    }
+
+    /// Locks tables, and returns a snapshot that lies after the end of every conflicting lock on them. A second
+    /// timestamp is needed only if a definition or a strong lock has changed since the first.
+    async fn snapshot_with_locks(
+        &mut self,
+        targets: &[Target<'_>],
+        cancel: &CancellationToken,
+    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
+        let (mark, mut taken) = (next_number(), Vec::new());
+        loop {
+            let snapshot = self.statement_snapshot(cancel).await?;
+            let catalog = self.statement_catalog(&snapshot);
+            let wanted: Vec<(TableId, LockMode)> =
+                targets.iter().filter_map(|(name, mode)| Some((shared_table(&catalog, name)?, *mode))).collect();
+            let (locks, mut is_new) = (&self.gateway.table_locks, false);
+            if taken.iter().any(|lock| !wanted.contains(lock)) {
+                // A name has passed to another table during the wait.
+                locks.release(self.pid, |lock, _| lock.number > mark);
+                taken.clear();
+            }
+            for (table, mode) in wanted {
+                if locks.holds(self.pid, table, mode) {
+                    continue;
+                }
+                if snapshot.view.claimant(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some() {
+                    self.check_unclaimed(&snapshot.view)?;
+                }
+                cancellable(cancel, locks.take(self.pid, table, mode, self.lock_wait())).await?;
+                taken.push((table, mode));
+                is_new = true;
+            }
+            if !is_new || self.gateway.cluster.catalog.current().has_definitions_of(&snapshot.view) {
+                return Ok((snapshot, catalog));
+            }
+        }
+    }
+
+    /// Locks a table for DDL that was checked against `catalog`.
+    ///
+    /// # Errors
+    /// 40001 if the table was changed meanwhile. The statement then runs again.
+    pub(crate) async fn lock_definition(
+        &mut self,
+        table: &Arc<Table>,
+        mode: LockMode,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        for id in Box::pin(self.lock_unchanged(std::slice::from_ref(table), mode, catalog, cancel)).await? {
+            Box::pin(self.fence(id, cancel)).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::lock_definition`]. A table can be dropped while a data node with its chunks is down.
+    pub(crate) async fn lock_for_drop(
+        &mut self,
+        tables: &[Arc<Table>],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let catalog = self.current_catalog();
+        for id in Box::pin(self.lock_unchanged(tables, LockMode::AccessExclusive, &catalog, cancel)).await? {
+            match Box::pin(self.fence(id, cancel)).await {
+                Err(error) if error.sqlstate == CANNOT_CONNECT_NOW && self.open_mut()?.claimed.contains(&id) => {}
+                fenced => fenced?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks a table before its chunks are locked or it is claimed. Both fence the writers of a silent node.
+    pub(crate) async fn keep_writers_out(
+        &mut self,
+        table: TableId,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mode = LockMode::ShareRowExclusive;
+        let tables = self.not_locked([table], mode);
+        Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await.map(drop)
+    }
+
+    /// Returns the tables that must be fenced.
+    async fn lock_unchanged(
+        &mut self,
+        tables: &[Arc<Table>],
+        mode: LockMode,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<Vec<TableId>, SqlError> {
+        let (ids, mut unconfirmed) = (self.not_locked(tables.iter().map(|table| table.id), mode), Vec::new());
+        // A free set of tables takes one entry in the catalog. Waiting for a whole set would hold up the very writers
+        // that are waited for, when they go on from one of its tables to the next.
+        match if ids.len() > 1 { self.acquire(&ids, mode, LockWait::No, cancel).await? } else { Turn::Busy } {
+            Turn::Granted => {}
+            Turn::Unconfirmed => unconfirmed = ids,
+            Turn::Busy => {
+                for id in ids {
+                    let turn = self.acquire(&[id], mode, self.lock_wait(), cancel).await?;
+                    unconfirmed.extend((turn == Turn::Unconfirmed).then_some(id));
+                }
+            }
+        }
+        let now = self.current_catalog();
+        let is_kept = |table: &&Arc<Table>| {
+            let has_name = |new: Arc<Table>| (&new.namespace, &new.name) == (&table.namespace, &table.name);
+            let is_own_drop = now.overlay.dropped.contains(&table.id);
+            is_own_drop
+                || now.table(table.id).is_some_and(has_name) && is_defined_alike(&catalog.view, &now.view, table.id)
+        };
+        tables.iter().find(|table| !is_kept(table)).map_or(Ok(unconfirmed), |table| Err(changed(table)))
+    }
+
+    /// Turns away the writers of access nodes that could not be asked, and waits for their staged rows (R17).
+    async fn fence(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        // A statement that meets another claim waits for the tables that it has looked up.
+        if self.current_catalog().table(table).is_some() {
+            self.store_columns(table, cancel).await?;
+        }
+        Ok(())
+    }
+
+    /// The tables that other sessions can see, and that this one has not locked in this mode.
+    fn not_locked(&self, tables: impl IntoIterator<Item = TableId>, mode: LockMode) -> Vec<TableId> {
+        let (view, locks) = (self.gateway.cluster.catalog.current(), &self.gateway.table_locks);
+        let is_due = |id: &TableId| is_shared(&view, *id) && !locks.holds(self.pid, *id, mode);
+        let mut due: Vec<TableId> = tables.into_iter().filter(is_due).collect();
+        due.sort_unstable();
+        due.dedup();
+        due
+    }
+
+    /// Takes strong locks, all or none.
+    async fn acquire(
+        &mut self,
+        tables: &[TableId],
+        mode: LockMode,
+        wait: LockWait,
+        cancel: &CancellationToken,
+    ) -> Result<Turn, SqlError> {
+        if tables.is_empty() {
+            return Ok(Turn::Granted);
+        }
+        let (locks, oid, mark) = (Arc::clone(&self.gateway.table_locks), self.workspace().await?, next_number());
+        let step = WorkspaceStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
+        let turn = async {
+            let (_, view) = self.propose_private(Command::Workspace { oid, step }).await?;
+            let lost = || Refusal::Aborted("its access node was taken for dead".to_owned());
+            let listed = view.workspace(oid).ok_or_else(lost)?.locks.iter();
+            let queued: Vec<TableLock> = listed.filter(|lock| lock.number > mark).copied().collect();
+            cancellable(cancel, locks.wait(&queued, wait)).await
+        };
+        let turn = turn.await;
+        match turn {
+            Ok(Turn::Granted | Turn::Unconfirmed) => turn,
+            _ => {
+                let withdrawn = self.unlock_tables_since(mark).await;
+                turn.and_then(|turn| withdrawn.map(|()| turn))
+            }
+        }
+    }
+
+    /// Releases the locks that were asked for since a mark. A claim lasts until the transaction ends, and so do the
+    /// locks on its table.
+    pub(crate) async fn unlock_tables_since(&mut self, mark: u64) -> Result<(), SqlError> {
+        let open = self.open_mut()?;
+        let (claimed, workspace) = (open.claimed.clone(), open.workspace.as_ref().map(OwnWorkspace::oid));
+        let is_due =
+            |lock: &TableLock, is_granted| lock.number > mark && !(is_granted && claimed.contains(&lock.table));
+        let numbers = self.gateway.table_locks.strong_numbers(self.pid, is_due);
+        if let Some(oid) = workspace.filter(|_| !numbers.is_empty()) {
+            Box::pin(self.propose_private(Command::Workspace { oid, step: WorkspaceStep::Unlock(numbers) })).await?;
+        }
+        self.gateway.table_locks.release(self.pid, is_due);
+        Ok(())
+    }
+
+    /// Waits for the lock of the transaction that has claimed a table, where the search for deadlocks sees the wait.
+    pub(crate) async fn wait_for_claimant(&self, view: &CatalogView, table: TableId) -> Result<(), SqlError> {
+        let locks = view.claimant(table).into_iter().flat_map(|claimant| &claimant.locks);
+        let keeps_out = |lock: &&TableLock| lock.table == table && lock.mode.conflicts(LockMode::RowExclusive);
+        let Some(place) = locks.filter(keeps_out).map(|lock| lock.place).min() else { return Ok(()) };
+        self.gateway.table_locks.wait_behind(self.pid, table, place, self.lock_wait()).await
+    }
+
+    /// LOCK TABLE. It takes no snapshot, so the first query of a REPEATABLE READ transaction sees what it waited for.
+    pub(crate) async fn lock_tables(
+        &mut self,
+        lock: &LockTables,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if self.is_alone() {
+            return Err(SqlError::new(NO_ACTIVE_SQL_TRANSACTION, "LOCK TABLE can only be used in transaction blocks"));
+        }
+        for name in &lock.names {
+            let (mark, mut locked) = (next_number(), None);
+            loop {
+                let catalog = self.describing_catalog(locked.is_none()).await?;
+                let mut tables = Vec::new();
+                add_lockable(
+                    &StatementCatalog { named: NamedTables::default(), ..catalog },
+                    name,
+                    lock.mode,
+                    &mut tables,
+                )?;
+                if locked.as_ref() == Some(&tables) {
+                    break;
+                }
+                // The name may have passed to another table during the wait.
+                self.unlock_tables_since(mark).await?;
+                for table in self.not_locked(tables.iter().copied(), lock.mode) {
+                    self.lock_one(table, name, lock, cancel).await?;
+                }
+                locked = Some(tables);
+            }
+        }
+        Ok(Outcome::Done { tag: "LOCK TABLE".to_owned() })
+    }
+
+    async fn lock_one(
+        &mut self,
+        table: TableId,
+        name: &Name,
+        lock: &LockTables,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let wait = if lock.waits { self.lock_wait() } else { LockWait::No };
+        let turn = match lock.mode.is_strong() {
+            true => self.acquire(&[table], lock.mode, wait, cancel).await?,
+            false => cancellable(cancel, self.gateway.table_locks.take(self.pid, table, lock.mode, wait)).await?,
+        };
+        match turn {
+            Turn::Granted => Ok(()),
+            Turn::Unconfirmed => Box::pin(self.fence(table, cancel)).await,
+            Turn::Busy => {
+                Err(SqlError::new(LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{}\"", name.name)))
+            }
+        }
+    }
+}
+
+impl ConstraintChecker {
+    /// Locks a table to which a foreign key has led the statement.
+    ///
+    /// # Errors
+    /// 40001 if the statement would write to the table by an outdated definition. It then runs again.
+    pub(crate) async fn lock_related(&self, table: &Table, writes: bool) -> Result<(), SqlError> {
+        let (locks, pid) = (&self.gateway.table_locks, self.environment.pid);
+        let mode = if writes { LockMode::RowExclusive } else { LockMode::RowShare };
+        if !is_shared(&self.catalog.view, table.id) || locks.holds(pid, table.id, mode) {
+            return Ok(());
+        }
+        cancellable(&self.cancel, locks.take(pid, table.id, mode, self.wait)).await?;
+        if writes && !is_defined_alike(&self.catalog.view, &self.gateway.cluster.catalog.current(), table.id) {
+            return Err(changed(table));
+        }
+        Ok(())
+    }
+}
+
+fn targets_of(steps: &Steps) -> Vec<Target<'_>> {
+    let mut targets = Vec::new();
+    for step in steps.steps.iter().chain([&steps.last]) {
+        match step {
+            Statement::Insert(insert) => targets.push((&insert.table, LockMode::RowExclusive)),
+            Statement::Change(change) => targets.push((&change.target.name, LockMode::RowExclusive)),
+            Statement::Merge(merge) => targets.push((&merge.table, LockMode::RowExclusive)),
+            Statement::LockingQuery(query) => {
+                targets.extend(query.targets.iter().map(|target| (&target.name, LockMode::RowShare)));
+            }
+            Statement::Steps(inner) => targets.extend(targets_of(inner)),
+            _ => {}
+        }
+    }
+    targets
+}
+
+/// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
+fn is_shared(view: &CatalogView, table: TableId) -> bool {
+    view.table(table).is_some_and(|stored| workspace_of(&stored.namespace).is_none())
+}
+
+/// The shared table of a name. It does not count as used yet, since the name may pass to another during a wait.
+fn shared_table(catalog: &StatementCatalog, name: &Name) -> Option<TableId> {
+    let table = catalog.overlay.find(&catalog.view, catalog.namespace_of(name)?, &name.name)?;
+    is_shared(&catalog.view, table.id).then_some(table.id)
+}
+
+/// Whether two views have a table with the same definition and triggers.
+fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
+    let is_trigger = |object: &&Arc<Object>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
+    one.has_definitions_of(other)
+        || one.table(table) == other.table(table)
+            && one.objects().filter(is_trigger).eq(other.objects().filter(is_trigger))
+}
+
+fn changed(table: &Table) -> SqlError {
+    Refusal::Conflict(format!("table \"{}\" was changed", table.name)).into()
+}
+
+/// Adds the tables that LOCK TABLE locks for a name: the table itself, a chunk's hypertable, or all tables of a view.
+fn add_lockable(
+    catalog: &StatementCatalog,
+    name: &Name,
+    mode: LockMode,
+    tables: &mut Vec<TableId>,
+) -> Result<(), SqlError> {
+    let table = match catalog.named_chunk(name) {
+        Some(Relation::Chunk(table, _)) => Some(table),
+        _ => catalog.resolve(name),
+    };
+    if let Some(table) = table {
+        tables.push(table.id);
+        let checks = privileges_for(mode).iter().map(|one| catalog.check_table(&table, *one));
+        return checks.reduce(Result::or).unwrap_or(Ok(()));
+    }
+    let object = catalog.object(name).ok_or_else(|| missing(catalog, name))?;
+    let ObjectKind::View(view) = &object.kind else {
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("cannot lock relation \"{}\"", name.name)));
+    };
+    catalog.check_schema(&object.namespace, Privileges::USAGE)?;
+    let (held, _) = catalog.actor.privileges(&catalog.view.access(object.oid), ObjectClass::Relation);
+    let is_own = catalog.actor.is_superuser || catalog.is_new_object(object.oid);
+    if !is_own && !privileges_for(mode).iter().any(|one| held.has(*one)) {
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for view {}", object.name)));
+    }
+    let of_owner = catalog.of_view(Some(&object.namespace), &object.name);
+    let inner = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner };
+    let mut names = Vec::new();
+    map_relations(&view.query, &mut |read| {
+        let is_view = inner.object(read).is_some_and(|object| matches!(object.kind, ObjectKind::View(_)));
+        if (is_view || inner.resolve(read).is_some()) && !names.contains(read) {
+            names.push(read.clone());
+        }
+        None
+    })?;
+    names.iter().try_for_each(|read| add_lockable(&inner, read, mode, tables))
+}
+
+fn missing(catalog: &StatementCatalog, name: &Name) -> SqlError {
+    let is_there =
+        |schema: &&String| [PUBLIC, INTERNAL, TEMPORARY].contains(&schema.as_str()) || catalog.schema(schema).is_some();
+    match name.schema.as_ref().filter(|schema| !is_there(schema) && *schema != "pg_catalog") {
+        Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
+        None => name.not_found(),
+    }
+}
+
+/// The privileges of which a role needs one to lock a table, as in PostgreSQL 15.
+fn privileges_for(mode: LockMode) -> &'static [Privileges] {
+    match mode {
+        LockMode::AccessShare => &[Privileges::SELECT],
+        LockMode::RowExclusive => &[Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE],
+        _ => &[Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE],
+    }
+}

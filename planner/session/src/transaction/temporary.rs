@@ -1,0 +1,98 @@
+//! Temporary tables. They are ordinary tables in the schema of a workspace that lasts as long as the session.
+
+use std::sync::Arc;
+
+use meridian_client::cluster::OwnWorkspace;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::statement::OnCommit;
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::role::Privileges;
+use meridian_proto::workspace::private_namespace;
+use tokio_util::sync::CancellationToken;
+
+use crate::ddl::done;
+use crate::session::Session;
+
+/// The session and those that run its routines share the workspace, so it outlasts a routine that is given up.
+#[derive(Clone)]
+pub(crate) struct Temporary {
+    workspace: Arc<OwnWorkspace>,
+    /// Tables that are emptied or dropped at a commit.
+    on_commit: Vec<(TableId, OnCommit)>,
+}
+
+impl Temporary {
+    pub(crate) fn namespace(&self) -> String {
+        private_namespace(self.workspace.oid())
+    }
+
+    pub(crate) fn is_taken(&self) -> bool {
+        self.workspace.is_taken()
+    }
+}
+
+impl Session {
+    /// The catalog for the creation of a relation. The first temporary one creates their schema.
+    pub(crate) async fn catalog_for_new(
+        &mut self,
+        name: &Name,
+        cancel: &CancellationToken,
+    ) -> Result<StatementCatalog, SqlError> {
+        let catalog = self.catalog_now(cancel).await?;
+        if name.schema.as_deref() != Some(TEMPORARY) {
+            return Ok(catalog);
+        }
+        catalog.check_database(Privileges::TEMPORARY)?;
+        match &self.temporary {
+            Some(own) if catalog.view.workspace(own.workspace.oid()).is_some() => return Ok(catalog),
+            // The statement reads at a snapshot before the workspace was opened.
+            Some(_) => {}
+            None => {
+                let workspace = Arc::new(self.gateway.transactions.open_workspace(self.gateway.node).await?);
+                self.temporary = Some(Temporary { workspace, on_commit: Vec::new() });
+            }
+        }
+        self.describing_catalog(true).await
+    }
+
+    pub(crate) fn note_on_commit(&mut self, table: TableId, action: OnCommit) {
+        if let Some(temporary) = self.temporary.as_mut().filter(|_| action != OnCommit::PreserveRows) {
+            temporary.on_commit.push((table, action));
+        }
+    }
+
+    pub(crate) fn acts_on_commit(&self) -> bool {
+        self.temporary.as_ref().is_some_and(|temporary| !temporary.on_commit.is_empty())
+    }
+
+    /// Applies ON COMMIT, as the last step of the transaction.
+    pub(crate) async fn act_on_commit(&mut self) -> Result<(), SqlError> {
+        let (catalog, cancel) = (self.describing_catalog(false).await?, CancellationToken::new());
+        let Some(temporary) = &mut self.temporary else { return Ok(()) };
+        temporary.on_commit.retain(|(id, _)| catalog.view.table(*id).is_some());
+        let with = |wanted: OnCommit| -> Vec<Arc<Table>> {
+            temporary
+                .on_commit
+                .iter()
+                .filter(|(_, action)| *action == wanted)
+                .filter_map(|(id, _)| catalog.table(*id))
+                .collect()
+        };
+        let (dropped, emptied) = (with(OnCommit::Drop), with(OnCommit::DeleteRows));
+        if !emptied.is_empty() && self.open_mut()?.writes.is_some() {
+            self.empty_tables(&emptied, &cancel).await?;
+        }
+        self.remove_tables(&dropped, true, &cancel).await
+    }
+
+    pub(crate) async fn discard_temporary(&mut self, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        if let Some(namespace) = self.temporary.as_ref().map(Temporary::namespace) {
+            self.empty_schema(&namespace, cancel).await?;
+        }
+        Ok(done("DISCARD TEMP"))
+    }
+}

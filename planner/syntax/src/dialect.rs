@@ -1,0 +1,209 @@
+//! PostgreSQL's dialect for sqlparser. sqlparser tries some forms in several ways and backtracks, so the work doubles
+//! with each level of nesting, above all for `f(f(f(...)))`. Here the arguments of functions are parsed once. For what
+//! still doubles there is a limit of steps that no sensible statement reaches.
+
+use std::any::TypeId;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use datafusion::sql::sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, UnaryOperator, Value};
+use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::supervision::checkpoint;
+
+/// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
+/// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
+const STEPS_PER_TOKEN: usize = 16;
+const STEPS_MIN: usize = 50_000;
+
+#[derive(Debug)]
+pub(crate) struct Postgres {
+    like: PostgreSqlDialect,
+    steps_left: AtomicUsize,
+}
+
+impl Postgres {
+    /// The dialect for a text of `tokens` tokens, which set its limit of steps.
+    pub(crate) fn for_tokens(tokens: usize) -> Self {
+        let steps = STEPS_MIN.max(tokens.saturating_mul(STEPS_PER_TOKEN));
+        Self { like: PostgreSqlDialect {}, steps_left: AtomicUsize::new(steps) }
+    }
+}
+
+impl Postgres {
+    /// Parses an operator before a value. A sign binds more tightly than any operator between two values. The other
+    /// prefixes bind as loosely as `||` (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-PRECEDENCE>).
+    fn prefix_operator(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        let (op, precedence) = match parser.peek_token_ref().token {
+            Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
+            Token::Plus => (UnaryOperator::Plus, Precedence::AtTz),
+            Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
+            Token::AtSign => (UnaryOperator::PGAbs, Precedence::PgOther),
+            Token::PGSquareRoot => (UnaryOperator::PGSquareRoot, Precedence::PgOther),
+            Token::PGCubeRoot => (UnaryOperator::PGCubeRoot, Precedence::PgOther),
+            _ => return None,
+        };
+        parser.advance_token();
+        let operand = parser.parse_subexpr(self.prec_value(precedence));
+        Some(operand.map(|expr| Expr::UnaryOp { op, expr: Box::new(expr) }))
+    }
+
+    /// `BETWEEN SYMMETRIC a AND b` takes the bounds in either order.
+    fn between(&self, parser: &mut Parser, expr: &Expr, between: Between) -> Result<Expr, ParserError> {
+        let low = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
+        parser.expect_keyword(Keyword::AND)?;
+        let high = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
+        let negated = between.is_negated;
+        checkpoint();
+        let in_order = |low: &Expr, high: &Expr| {
+            let [expr, low, high] = [expr, low, high].map(|expr| Box::new(expr.clone()));
+            Expr::Between { expr, negated, low, high }
+        };
+        if !between.is_symmetric {
+            return Ok(in_order(&low, &high));
+        }
+        let (left, right) = (Box::new(in_order(&low, &high)), Box::new(in_order(&high, &low)));
+        let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
+        Ok(Expr::Nested(Box::new(Expr::BinaryOp { left, op, right })))
+    }
+}
+
+struct Between {
+    is_negated: bool,
+    is_symmetric: bool,
+}
+
+/// Reads BETWEEN with SYMMETRIC or ASYMMETRIC, which sqlparser does not know; `None` if something else comes next.
+fn eat_between(parser: &mut Parser) -> Option<Between> {
+    use Keyword::{ASYMMETRIC, BETWEEN, NOT, SYMMETRIC};
+    [SYMMETRIC, ASYMMETRIC].into_iter().find_map(|order| {
+        let is_negated = !parser.parse_keywords(&[BETWEEN, order]);
+        let is_eaten = !is_negated || parser.parse_keywords(&[NOT, BETWEEN, order]);
+        is_eaten.then_some(Between { is_negated, is_symmetric: order == SYMMETRIC })
+    })
+}
+
+/// Methods that are delegated to sqlparser's dialect for PostgreSQL.
+macro_rules! like {
+    ($($method:ident($($arg:ident: $arg_type:ty),*) -> $result:ty;)*) => {
+        $(fn $method(&self $(, $arg: $arg_type)*) -> $result {
+            self.like.$method($($arg),*)
+        })*
+    };
+}
+
+impl Dialect for Postgres {
+    fn dialect(&self) -> TypeId {
+        self.like.dialect()
+    }
+
+    fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        checkpoint();
+        let take = |left: usize| left.checked_sub(1);
+        let taken = self.steps_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        if taken.is_err() {
+            return Some(Err(ParserError::RecursionLimitExceeded));
+        }
+        interval_of_digits(parser).map(Ok).or_else(|| self.prefix_operator(parser))
+    }
+
+    fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        if is_isnull(parser) {
+            Some(Ok(self.prec_value(Precedence::Is)))
+        } else {
+            self.like.get_next_precedence(parser)
+        }
+    }
+
+    /// Parses IS DISTINCT FROM, whose right side ends before AND and OR. sqlparser would include them.
+    fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if is_isnull(parser) {
+            parser.advance_token();
+            return Some(Ok(Expr::IsNull(Box::new(left.clone()))));
+        }
+        if let Some(between) = eat_between(parser) {
+            return Some(self.between(parser, left, between));
+        }
+        let is_equal = if parser.parse_keywords(&[Keyword::IS, Keyword::DISTINCT, Keyword::FROM]) {
+            false
+        } else if parser.parse_keywords(&[Keyword::IS, Keyword::NOT, Keyword::DISTINCT, Keyword::FROM]) {
+            true
+        } else {
+            return None;
+        };
+        let compared = |right: Expr| {
+            let (left, right) = (Box::new(left.clone()), Box::new(right));
+            if is_equal { Expr::IsNotDistinctFrom(left, right) } else { Expr::IsDistinctFrom(left, right) }
+        };
+        Some(parser.parse_subexpr(self.prec_value(Precedence::Is)).map(compared))
+    }
+
+    /// The name of a named argument is a word, never an expression.
+    fn supports_named_fn_args_with_expr_name(&self) -> bool {
+        false
+    }
+
+    like! {
+        identifier_quote_style(identifier: &str) -> Option<char>;
+        is_delimited_identifier_start(ch: char) -> bool;
+        is_identifier_start(ch: char) -> bool;
+        is_identifier_part(ch: char) -> bool;
+        supports_unicode_string_literal() -> bool;
+        is_reserved_for_identifier(keyword: Keyword) -> bool;
+        is_custom_operator_part(ch: char) -> bool;
+        supports_filter_during_aggregation() -> bool;
+        supports_group_by_expr() -> bool;
+        prec_value(prec: Precedence) -> u8;
+        allow_extract_custom() -> bool;
+        allow_extract_single_quotes() -> bool;
+        supports_create_index_with_clause() -> bool;
+        supports_explain_with_utility_options() -> bool;
+        supports_listen_notify() -> bool;
+        supports_factorial_operator() -> bool;
+        supports_bitwise_shift_operators() -> bool;
+        supports_comment_on() -> bool;
+        supports_load_extension() -> bool;
+        supports_named_fn_args_with_colon_operator() -> bool;
+        supports_empty_projections() -> bool;
+        supports_nested_comments() -> bool;
+        supports_string_escape_constant() -> bool;
+        supports_numeric_literal_underscores() -> bool;
+        supports_array_typedef_with_brackets() -> bool;
+        supports_geometric_types() -> bool;
+        supports_set_names() -> bool;
+        supports_alter_column_type_using() -> bool;
+        supports_notnull_operator() -> bool;
+        supports_interval_options() -> bool;
+        supports_insert_table_alias() -> bool;
+        supports_create_table_like_parenthesized() -> bool;
+        supports_select_wildcard_with_alias() -> bool;
+        supports_comma_separated_trim() -> bool;
+        supports_xml_expressions() -> bool;
+        supports_comment_optimizer_hint() -> bool;
+    }
+}
+
+/// Reads `INTERVAL(2) '1.239 seconds'`, where sqlparser ignores the number of digits.
+fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
+    let [word, open, digits, close, text] = parser.peek_tokens();
+    let (Token::Word(word), Token::LParen, Token::Number(digits, _)) = (word, open, digits) else { return None };
+    let (Token::RParen, Token::SingleQuotedString(text)) = (close, text) else { return None };
+    if word.keyword != Keyword::INTERVAL {
+        return None;
+    }
+    let digits = digits.parse().ok()?;
+    (0..5).for_each(|_| parser.advance_token());
+    Some(Expr::Cast {
+        kind: CastKind::Cast,
+        expr: Box::new(Expr::value(Value::SingleQuotedString(text))),
+        data_type: DataType::Interval { fields: None, precision: Some(digits) },
+        format: None,
+    })
+}
+
+/// Whether the postfix operator ISNULL comes next. sqlparser would take it for the name of the column.
+fn is_isnull(parser: &Parser) -> bool {
+    let Token::Word(word) = &parser.peek_token_ref().token else { return false };
+    word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
+}

@@ -1,0 +1,20 @@
+//! From a text to a [`statement::Statement`]. `parse` tells the statements apart, and `statements` has a parser for each
+//! family. Queries and expressions stay sqlparser's trees. This crate knows no catalog and no plan.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod walk;
+pub mod tokens;
+mod dialect;
+pub mod spellings;
+pub mod fingerprint;
+pub mod name;
+pub mod types;
+pub mod output_names;
+pub mod trees;
+pub mod statement;
+pub mod statements;
+pub mod calls;
+pub mod routines;
+pub mod parse;
+pub mod positions;

@@ -1,0 +1,54 @@
+//! Names of tables and other objects, as statements write them.
+
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
+
+use crate::tokens::{Cursor, tokenize};
+
+/// The name by which a session calls its own temporary schema.
+pub const TEMPORARY: &str = "pg_temp";
+
+/// A table's name as written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Name {
+    pub schema: Option<String>,
+    pub name: String,
+}
+
+impl Name {
+    /// Reads a `regclass`: `name` or `schema.name`, in lower case unless quoted.
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let invalid = || SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\""));
+        let tokens = tokenize(text).map_err(|_| invalid())?;
+        let mut cursor = Cursor::new(text, &tokens);
+        let (schema, name) = cursor.qualified().map_err(|_| invalid())?;
+        cursor.expect_end().map_err(|_| invalid())?;
+        Ok(Self { schema, name })
+    }
+
+    pub fn not_found(&self) -> SqlError {
+        no_such_table(self.schema.as_deref(), &self.name)
+    }
+}
+
+/// The name of an identifier, in lower case unless quoted.
+pub fn identifier(name: &ast::Ident) -> String {
+    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
+}
+
+/// `name`, `schema.name` or `database.schema.name`.
+pub fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
+    let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(identifier)).collect();
+    match parts.as_deref() {
+        Some([table]) => Ok(Name { schema: None, name: table.clone() }),
+        Some([schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
+        Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
+        _ => Err(SqlError::new(SYNTAX_ERROR, format!("improper qualified name (too many dotted names): {name}"))),
+    }
+}
+
+pub fn no_such_table(schema: Option<&str>, name: &str) -> SqlError {
+    let full = schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
+    SqlError::new(UNDEFINED_TABLE, format!("relation \"{full}\" does not exist"))
+}

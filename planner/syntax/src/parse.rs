@@ -1,0 +1,786 @@
+//! Parses texts to statements. sqlparser reads queries, INSERT and CREATE TABLE. The other statements are short, and
+//! are read here in every form that clients send.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::{checkpoint, interruptible};
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+
+use crate::calls::procedure_call;
+use crate::dialect::Postgres;
+use crate::name::{Name, identifier, object_name};
+use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
+use crate::statement::{
+    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, NewObject, OnCommit, Query, SetValue,
+    Statement, TransactionModes,
+};
+use crate::statements::compression_settings::alter_table;
+use crate::statements::continuous::{is_about_aggregate, materialized_view};
+use crate::statements::copy::parse_copy;
+use crate::statements::cursors::{close, declare, fetch};
+use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
+use crate::statements::discard::{discard, unlisten};
+use crate::statements::extensions::create_extension;
+use crate::statements::hypertable::find_call;
+use crate::statements::lock_table::lock;
+use crate::statements::savepoints::{release, rollback_to, savepoint};
+use crate::statements::vacuum::{cluster, reindex, vacuum};
+use crate::statements::{alter_table, create_table, roles, sequences, update_delete, writes};
+use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
+use crate::trees::{parse_query, parse_query_text, parse_sql, parser_error};
+use crate::types::sql_type;
+
+/// Parses a text with any number of statements.
+pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
+    interruptible(|| {
+        if let Some(insert) = writes::plain_insert(text) {
+            return Ok(vec![insert]);
+        }
+        let pieces = split(tokenize(text)?);
+        pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
+    })
+}
+
+impl Query {
+    /// The query's syntax tree, parsed when it is first needed.
+    pub fn tree(&self) -> Result<Arc<ast::Query>, SqlError> {
+        if let Some(tree) = self.tree.get() {
+            return Ok(Arc::clone(tree));
+        }
+        let tree = interruptible(|| parse_query_text(self.fingerprint().map_or("", |fingerprint| fingerprint.text())))?;
+        Ok(Arc::clone(self.tree.get_or_init(|| tree)))
+    }
+}
+
+/// Turns an error into a statement that fails when it is executed. Only syntax errors fail the whole text before
+/// anything runs.
+fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
+    match result {
+        Err(error) if error.sqlstate != SYNTAX_ERROR => Ok(Statement::Refused(error)),
+        result => result,
+    }
+}
+
+fn is_dumped_rule(cursor: &Cursor) -> bool {
+    let names =
+        ["integer_now", "policy_retention", "policy_compression", "policy_reorder", crate::calls::REFRESH_POLICY];
+    let place = if cursor.is_word_at(2, "if") { 4 } else { 2 };
+    cursor.is_word_at(1, "rule") && names.iter().any(|name| cursor.is_word_at(place, name))
+}
+
+fn parse_tokens(text: &str, tokens: &[TokenWithSpan]) -> Result<Statement, SqlError> {
+    checkpoint();
+    refused(parse_statement(&mut Cursor::new(text, tokens)))
+}
+
+fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let word = match cursor.peek() {
+        Some(Token::Word(word)) if word.quote_style.is_none() => word.value.to_ascii_lowercase(),
+        Some(Token::LParen) => return query_statement(cursor),
+        _ => return Err(cursor.error()),
+    };
+    if let Some(code) = CodeStatement::read(cursor, &word)? {
+        return Ok(Statement::Code(code.into()));
+    }
+    match word.as_str() {
+        "select" | "values" | "with" | "table" => query_statement(cursor),
+        "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
+        "create" | "alter" | "drop" | "refresh" if is_about_aggregate(cursor) => materialized_view(cursor, &word),
+        // Data nodes place their files themselves.
+        "create" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "CREATE TABLESPACE" }),
+        "drop" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "DROP TABLESPACE" }),
+        "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => {
+            Ok(Statement::Nothing { tag: "ALTER EXTENSION" })
+        }
+        "comment" => comment_on(cursor),
+        "truncate" => update_delete::truncate(cursor),
+        "create" => create(cursor),
+        "copy" => {
+            cursor.skip(1);
+            parse_copy(cursor)
+        }
+        "drop" if cursor.is_word_at(1, "table") => drop_table(cursor),
+        "drop" if is_role_at(cursor, 1) => roles::drop_roles(cursor),
+        // A dump shows policies as rules. `--clean` drops their tables next, and the policies with them.
+        "drop" if is_dumped_rule(cursor) => Ok(Statement::Nothing { tag: "DROP RULE" }),
+        "drop" if cursor.is_word_at(1, "owned") => roles::drop_owned(cursor),
+        "grant" | "revoke" => roles::grant(cursor),
+        "reassign" => roles::reassign_owned(cursor),
+        "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
+        "alter" if cursor.is_word_at(1, "table") => alter_table(cursor),
+        "alter" if let Some(kind) = dropped(cursor).filter(|kind| *kind == Dropped::Type || !changes_owner(cursor)) => {
+            alter_object(cursor, kind)
+        }
+        "alter" if is_role_at(cursor, 1) || has_owner(cursor) => roles::alter(cursor),
+        "call" => call(cursor),
+        "savepoint" => savepoint(cursor),
+        "release" => release(cursor),
+        "declare" => declare(cursor),
+        "fetch" | "move" => fetch(cursor, word == "move"),
+        "close" => close(cursor),
+        "lock" => lock(cursor),
+        "unlisten" => unlisten(cursor),
+        "begin" | "start" | "commit" | "end" | "rollback" | "abort" => transaction(cursor, &word),
+        "set" | "reset" | "show" | "discard" => parameter(cursor, &word),
+        "prepare" | "execute" | "deallocate" => prepared(cursor, &word),
+        "explain" => explain(cursor),
+        "vacuum" | "analyze" | "analyse" => vacuum(cursor),
+        "cluster" => cluster(cursor),
+        "reindex" => reindex(cursor),
+        _ => Err(refuse(cursor, &word)),
+    }
+}
+
+fn is_role_at(cursor: &Cursor, place: usize) -> bool {
+    ["role", "user", "group"].iter().any(|word| cursor.is_word_at(place, word))
+}
+
+/// Whether ALTER is about privileges, or about an object that only its owner can be changed of.
+fn has_owner(cursor: &Cursor) -> bool {
+    ["default", "view", "sequence", "schema", "database"]
+        .iter()
+        .chain(&ROUTINE_WORDS)
+        .any(|word| cursor.is_word_at(1, word))
+}
+
+fn dropped(cursor: &Cursor) -> Option<Dropped> {
+    match cursor.rest().get(1).map(|token| &token.token) {
+        Some(Token::Word(word)) => Dropped::parse(&word.value.to_ascii_lowercase()),
+        _ => None,
+    }
+}
+
+/// Parses a query within another statement, up to its end.
+pub(crate) fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    match cursor.peek() {
+        Some(Token::LParen) => query_statement(cursor),
+        _ if ["select", "values", "with", "table"].iter().any(|word| cursor.is_word(word)) => query_statement(cursor),
+        _ => Err(cursor.error()),
+    }
+}
+
+/// The error for a statement that cannot be parsed. PostgreSQL's statements that are not supported are named; anything
+/// else is a syntax error.
+fn refuse(cursor: &Cursor, word: &str) -> SqlError {
+    let unsupported = |what: String| SqlError::unsupported(format!("{what} is not supported"));
+    let second = match cursor.rest().get(1).map(|token| &token.token) {
+        Some(Token::Word(word)) => word.value.to_ascii_uppercase(),
+        _ => String::new(),
+    };
+    match word {
+        "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
+        "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
+        "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
+        _ => cursor.error(),
+    }
+}
+
+fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let query = match parse_sql(cursor.text, cursor.rest())? {
+        ast::Statement::Query(query) => query,
+        _ => return Err(cursor.error()),
+    };
+    if let Some(call) = find_call(&query) {
+        return call;
+    }
+    if let ast::SetExpr::Select(select) = query.body.as_ref()
+        && let Some(into) = &select.into
+    {
+        let [target] = into.targets.as_slice() else { return Err(cursor.error()) };
+
+        let table = create_table::placed(Name::parse(&target.to_string())?, into.temporary)?;
+        let mut query = *query;
+        if let ast::SetExpr::Select(select) = query.body.as_mut() {
+            select.into = None;
+        }
+        let (query, on_commit) = (Arc::new(query), OnCommit::default());
+        return Ok(Statement::CreateTableAs(
+            CreateTableAs { table, columns: Vec::new(), query, has_rows: true, on_commit, if_not_exists: false }.into(),
+        ));
+    }
+    if writes::writes_or_locks(&query) {
+        return writes::with_steps(ast::Statement::Query(query));
+    }
+    let text = match cursor.rest() {
+        [first, .., last] => slice(cursor.text, first, last),
+        _ => "",
+    };
+    Ok(Statement::Query(Query::read(text, query.into())))
+}
+
+/// Plans `CALL f(...)` as `SELECT f(...)`.
+fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let Some(first) = cursor.rest().first().cloned() else { return Err(cursor.error()) };
+    cursor.skip(1);
+    if !matches!(cursor.peek(), Some(Token::Word(_))) {
+        return Err(cursor.error());
+    }
+    let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
+    tokens.extend_from_slice(cursor.rest());
+    let query = parse_query(cursor.text, &tokens)?;
+    if let Some(code) = CodeStatement::of_call(&query) {
+        return Ok(Statement::Code(code.into()));
+    }
+    let call = procedure_call(&query).ok_or_else(|| syntax_error(cursor.text, cursor.rest().get(1)))?;
+    Ok(Statement::Call(call?.into()))
+}
+
+fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let is_table = cursor
+        .rest()
+        .iter()
+        .take(4)
+        .any(|token| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("table")));
+    if cursor.is_word_at(1, "extension") {
+        return create_extension(cursor);
+    }
+    if is_role_at(cursor, 1) {
+        return roles::create(cursor);
+    }
+    if cursor.is_word_at(1, "type") {
+        return create_type(cursor);
+    }
+    if !is_table {
+        return create_object(cursor);
+    }
+    create_table::parse_create_table(cursor)
+}
+
+fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    if cursor.is_word_at(1, "sequence") {
+        return sequences::create_sequence(cursor);
+    }
+    let text = cursor.text;
+    let new = |name, kind, replaces, if_not_exists| {
+        let create = CreateObject { name, kind, replaces, if_not_exists };
+        Ok(Statement::CreateObject(create.into()))
+    };
+    match parse_sql(text, cursor.rest())? {
+        ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
+        ast::Statement::CreateView(view) if view.materialized => {
+            Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported"))
+        }
+
+        ast::Statement::CreateView(view) => {
+            let columns = view.columns.iter().map(|column| identifier(&column.name)).collect();
+            let kind = NewObject::View { query: view.query.to_string(), columns };
+            let name = create_table::placed(object_name(&view.name)?, view.temporary)?;
+            new(name, kind, view.or_replace, view.if_not_exists)
+        }
+        ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
+            let (name, owner) = match schema_name {
+                ast::SchemaName::Simple(name) => (name, None),
+                ast::SchemaName::NamedAuthorization(name, role) => (name, Some(role)),
+                ast::SchemaName::UnnamedAuthorization(role) => (ast::ObjectName::from(vec![role.clone()]), Some(role)),
+            };
+            let owner = owner.map(|role| match identifier(&role).as_str() {
+                "current_user" | "current_role" => roles::RoleSpec::Current,
+                "session_user" => roles::RoleSpec::Session,
+                name => roles::RoleSpec::Name(name.to_owned()),
+            });
+            new(object_name(&name)?, NewObject::Schema { owner }, false, if_not_exists)
+        }
+        _ => {
+            let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
+            Err(SqlError::unsupported(format!("CREATE {} is not supported", what.unwrap_or_default())))
+        }
+    }
+}
+
+/// Parses `DROP VIEW [IF EXISTS] a, b [CASCADE]` and similar statements.
+fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let _ = cursor.eat_word("concurrently");
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let names = names(cursor)?;
+    let cascade = cursor.eat_word("cascade");
+    let _ = cursor.eat_word("restrict");
+    cursor.expect_end()?;
+    Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
+}
+
+fn names(cursor: &mut Cursor) -> Result<Vec<Name>, SqlError> {
+    let mut names = Vec::new();
+    loop {
+        let (schema, name) = cursor.qualified()?;
+        names.push(Name { schema, name });
+        if !cursor.eat(&Token::Comma) {
+            return Ok(names);
+        }
+    }
+}
+
+fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let names = names(cursor)?;
+    let cascade = cursor.eat_word("cascade");
+    let _ = cursor.eat_word("restrict");
+    cursor.expect_end()?;
+    Ok(Statement::DropTable { names, if_exists, cascade })
+}
+
+fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    match word {
+        "start" => {
+            cursor.expect_word("transaction")?;
+            Ok(Statement::Begin { modes: transaction_modes(cursor)?, start: true })
+        }
+        "begin" => {
+            let _ = cursor.eat_word("work") || cursor.eat_word("transaction");
+            Ok(Statement::Begin { modes: transaction_modes(cursor)?, start: false })
+        }
+        _ => {
+            if cursor.is_word("prepared") {
+                return Err(SqlError::unsupported("two-phase commit is not supported"));
+            }
+            let _ = cursor.eat_word("work") || cursor.eat_word("transaction");
+            if matches!(word, "rollback" | "abort") && cursor.eat_word("to") {
+                return rollback_to(cursor);
+            }
+            let chain = if cursor.eat_word("and") {
+                let no = cursor.eat_word("no");
+                cursor.expect_word("chain")?;
+                !no
+            } else {
+                false
+            };
+            cursor.expect_end()?;
+            Ok(if matches!(word, "commit" | "end") {
+                Statement::Commit { chain }
+            } else {
+                Statement::Rollback { chain }
+            })
+        }
+    }
+}
+
+fn transaction_modes(cursor: &mut Cursor) -> Result<TransactionModes, SqlError> {
+    let mut modes = TransactionModes::default();
+    while !cursor.is_end() {
+        if cursor.eat_words(&["isolation", "level"]) {
+            modes.isolation = Some(isolation(cursor)?);
+        } else if cursor.eat_words(&["read", "only"]) {
+            modes.read_only = Some(true);
+        } else if cursor.eat_words(&["read", "write"]) {
+            modes.read_only = Some(false);
+        } else if cursor.eat_words(&["not", "deferrable"]) || cursor.eat_word("deferrable") {
+        } else {
+            return Err(cursor.error());
+        }
+        let _ = cursor.eat(&Token::Comma);
+    }
+    Ok(modes)
+}
+
+fn isolation(cursor: &mut Cursor) -> Result<Isolation, SqlError> {
+    let levels: [(&[&str], Isolation); 4] = [
+        (&["read", "uncommitted"], Isolation::ReadUncommitted),
+        (&["read", "committed"], Isolation::ReadCommitted),
+        (&["repeatable", "read"], Isolation::RepeatableRead),
+        (&["serializable"], Isolation::Serializable),
+    ];
+    let found = levels.iter().find(|(words, _)| cursor.eat_words(words));
+    found.map(|(_, level)| *level).ok_or_else(|| cursor.error())
+}
+
+fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    match word {
+        "set" => set(cursor),
+        "show" => {
+            if cursor.eat_word("all") {
+                cursor.expect_end()?;
+                return Ok(Statement::ShowAll);
+            }
+            let name = parameter_name(cursor)?;
+            cursor.expect_end()?;
+            Ok(Statement::Show { name })
+        }
+        "reset" => {
+            let name = if cursor.eat_word("all") { None } else { Some(parameter_name(cursor)?) };
+            cursor.expect_end()?;
+            Ok(Statement::Reset { name })
+        }
+        _ => discard(cursor),
+    }
+}
+
+/// A parameter's name in lower case. Names of several words, such as TIME ZONE, are translated to the parameter's real
+/// name.
+fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+    if cursor.eat_words(&["time", "zone"]) {
+        return Ok("timezone".to_owned());
+    }
+    if cursor.eat_words(&["transaction", "isolation", "level"]) {
+        return Ok("transaction_isolation".to_owned());
+    }
+    if cursor.eat_words(&["session", "authorization"]) {
+        return Ok("session_authorization".to_owned());
+    }
+    let mut name = cursor.identifier()?;
+    while cursor.eat(&Token::Period) {
+        name = format!("{name}.{}", cursor.identifier()?);
+    }
+    Ok(name)
+}
+
+fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    if cursor.eat_words(&["session", "characteristics", "as", "transaction"]) {
+        return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: true });
+    }
+    let local = cursor.eat_word("local");
+    let _ = !local && cursor.is_word("session") && !cursor.is_word_at(1, "authorization") && cursor.eat_word("session");
+    if cursor.eat_word("transaction") {
+        if cursor.eat_word("snapshot") {
+            let id = cursor.string().ok_or_else(|| cursor.error())?;
+            return cursor.expect_end().map(|()| Statement::ImportSnapshot { id });
+        }
+        return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: false });
+    }
+    if cursor.eat_words(&["time", "zone"]) {
+        return set_time_zone(cursor, local);
+    }
+    if cursor.eat_word("schema") {
+        let schema = cursor.string().ok_or_else(|| cursor.error())?;
+        cursor.expect_end()?;
+        let value = SetValue::Value(meridian_hyperfunctions::quote_identifier(&schema));
+        return Ok(Statement::Set { name: "search_path".to_owned(), value, local });
+    }
+    if cursor.eat_word("names") {
+        let value = cursor.string().map_or(SetValue::Default, SetValue::Value);
+        let _ = cursor.eat_word("default");
+        cursor.expect_end()?;
+        return Ok(Statement::Set { name: "client_encoding".to_owned(), value, local });
+    }
+    if cursor.is_word("constraints") {
+        return crate::statements::constraints::set_constraints(cursor);
+    }
+    if cursor.is_word("role") && !cursor.is_word_at(1, "to") {
+        cursor.skip(1);
+        let _ = cursor.eat(&Token::Eq);
+        let value = set_value(cursor)?;
+        cursor.expect_end()?;
+        return Ok(Statement::Set { name: "role".to_owned(), value, local });
+    }
+    if cursor.eat_word("authorization") || cursor.eat_words(&["session", "authorization"]) {
+        let value = set_value(cursor)?;
+        cursor.expect_end()?;
+        return Ok(Statement::Set { name: "session_authorization".to_owned(), value, local });
+    }
+    let name = parameter_name(cursor)?;
+    let value = assigned_value(cursor)?;
+    cursor.expect_end()?;
+    Ok(Statement::Set { name, value, local })
+}
+
+/// `TO value` or `= value`.
+pub(crate) fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
+    if !cursor.eat(&Token::Eq) {
+        cursor.expect_word("to")?;
+    }
+    set_value(cursor)
+}
+
+fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError> {
+    let value = if cursor.eat_word("local") || cursor.eat_word("default") {
+        SetValue::Default
+    } else if cursor.eat_word("interval") {
+        let text = cursor.string().ok_or_else(|| cursor.error())?;
+        // `SET TIME ZONE INTERVAL '-08:00' HOUR TO MINUTE`: the words after the text are ignored.
+        cursor.skip(cursor.rest().len());
+        SetValue::Value(hours_east(&text).map_or(text, |hours| hours.to_string()))
+    } else {
+        set_value(cursor)?
+    };
+    cursor.expect_end()?;
+    Ok(Statement::Set { name: "timezone".to_owned(), value, local })
+}
+
+/// The hours of an interval such as `-08:00`. As the name of a zone, the same text would count westwards.
+fn hours_east(interval: &str) -> Option<f64> {
+    let mut parts = interval.trim().split(':').map(|part| part.parse::<f64>().ok());
+    let (hours, minutes) = (parts.next()??, parts.next()??);
+    Some(hours + (minutes / 60.0).copysign(hours))
+}
+
+/// Parses a single value, or a list, which becomes one text with commas as in PostgreSQL.
+fn set_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
+    if cursor.is_word("default") {
+        cursor.skip(1);
+        return Ok(SetValue::Default);
+    }
+    let mut values = Vec::new();
+    loop {
+        values.push(single_value(cursor)?);
+        if !cursor.eat(&Token::Comma) {
+            return Ok(SetValue::Value(values.join(", ")));
+        }
+    }
+}
+
+fn single_value(cursor: &mut Cursor) -> Result<String, SqlError> {
+    if let Some(text) = cursor.string() {
+        return Ok(text);
+    }
+    let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
+    let _ = sign.is_empty() && cursor.eat(&Token::Plus);
+    match cursor.peek() {
+        Some(Token::Number(number, _)) => {
+            cursor.skip(1);
+            Ok(format!("{sign}{number}"))
+        }
+        Some(Token::Word(word)) if sign.is_empty() => {
+            let quoted = word.quote_style.is_some();
+            cursor.skip(1);
+            Ok(if quoted { format!("\"{}\"", word.value) } else { word.value.to_lowercase() })
+        }
+        _ => Err(cursor.error()),
+    }
+}
+
+fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    match word {
+        "prepare" => {
+            if cursor.is_word("transaction") {
+                return Err(SqlError::unsupported("two-phase commit is not supported"));
+            }
+            let name = cursor.identifier()?;
+            let types = if cursor.eat(&Token::LParen) { parse_types(cursor)? } else { vec![] };
+            cursor.expect_word("as")?;
+            let statement = Box::new(parse_tokens(cursor.text, cursor.rest())?);
+            match *statement {
+                Statement::Query(_)
+                | Statement::LockingQuery(_)
+                | Statement::Change(_)
+                | Statement::Merge(_)
+                | Statement::Steps(_)
+                | Statement::Insert(_)
+                | Statement::ComputedCall(_)
+                | Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement }),
+                _ => Err(cursor.error()),
+            }
+        }
+        "execute" => {
+            let name = cursor.identifier()?;
+            let arguments = if cursor.eat(&Token::LParen) { parse_arguments(cursor)? } else { vec![] };
+            cursor.expect_end()?;
+            Ok(Statement::Execute { name, arguments })
+        }
+        _ => {
+            let _ = cursor.eat_word("prepare");
+            let name = if cursor.eat_word("all") { None } else { Some(cursor.identifier()?) };
+            cursor.expect_end()?;
+            Ok(Statement::Deallocate { name })
+        }
+    }
+}
+
+fn parse_types(cursor: &mut Cursor) -> Result<Vec<SqlType>, SqlError> {
+    let inner = cursor.up_to_close()?;
+    let dialect = Postgres::for_tokens(inner.len());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
+    let types = parser.parse_comma_separated(Parser::parse_data_type);
+    let types = types.map_err(|error| parser_error(cursor.text, inner, &error))?;
+    let is_oid = |of: &ast::DataType| CatalogType::of_cast(of) == Some(CatalogType::Oid);
+    types.iter().map(|of| if is_oid(of) { Ok(SqlType::Int8) } else { sql_type(of) }).collect()
+}
+
+fn parse_arguments(cursor: &mut Cursor) -> Result<Vec<ast::Expr>, SqlError> {
+    let inner = cursor.up_to_close()?;
+    let dialect = Postgres::for_tokens(inner.len());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
+    parser.parse_comma_separated(Parser::parse_expr).map_err(|error| parser_error(cursor.text, inner, &error))
+}
+
+fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let mut options = ExplainOptions { costs: true, ..ExplainOptions::default() };
+    let is_list = cursor.peek() == Some(&Token::LParen)
+        && !["select", "values", "with", "table"].iter().any(|word| cursor.is_word_at(1, word))
+        && cursor.rest().get(1).is_some_and(|token| token.token != Token::LParen);
+    if is_list {
+        cursor.skip(1);
+        explain_options(cursor, &mut options)?;
+    } else {
+        options.analyze = cursor.eat_word("analyze") || cursor.eat_word("analyse");
+        options.verbose = cursor.eat_word("verbose");
+    }
+    let statement = Box::new(parse_statement(cursor)?);
+    match *statement {
+        Statement::Change(_)
+        | Statement::Query(_)
+        | Statement::Insert(_)
+        | Statement::Execute { .. }
+        | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
+        _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
+    }
+}
+
+fn explain_options(cursor: &mut Cursor, options: &mut ExplainOptions) -> Result<(), SqlError> {
+    loop {
+        let name = cursor.identifier()?;
+        let value = match cursor.peek() {
+            Some(Token::Comma | Token::RParen) | None => None,
+            _ => Some(single_value(cursor)?),
+        };
+        let on = !matches!(value.as_deref(), Some("off" | "false" | "0"));
+        match name.as_str() {
+            "analyze" | "analyse" => options.analyze = on,
+            "verbose" => options.verbose = on,
+            "costs" => options.costs = on,
+            "buffers" | "settings" | "timing" | "summary" | "wal" | "generic_plan" | "memory" | "serialize" => {}
+            "format" => match value.as_deref() {
+                Some("json") => options.json = true,
+                Some("text") => options.json = false,
+                Some("xml" | "yaml") => {
+                    return Err(SqlError::unsupported("EXPLAIN supports FORMAT TEXT and FORMAT JSON"));
+                }
+                other => {
+                    let other = other.unwrap_or_default();
+                    let message = format!("unrecognized value for EXPLAIN option \"format\": \"{other}\"");
+                    return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
+                }
+            },
+            _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized EXPLAIN option \"{name}\""))),
+        }
+        if cursor.eat(&Token::RParen) {
+            return Ok(());
+        }
+        cursor.expect(&Token::Comma)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
+
+    use super::*;
+    use crate::statement::InsertSource;
+    use crate::trees::parse_expression;
+
+    fn one(sql: &str) -> Statement {
+        parse(sql).unwrap().remove(0)
+    }
+
+    fn refusal(sql: &str) -> (String, String) {
+        let error = match parse(sql) {
+            Err(error) => error,
+            Ok(mut statements) => match statements.remove(0) {
+                Statement::Refused(error) => error,
+                other => panic!("{sql}: {other:?}"),
+            },
+        };
+        (error.sqlstate, error.message)
+    }
+
+    #[test]
+    fn a_text_holds_any_number_of_statements() {
+        assert_eq!(parse("select 1; select 2;").unwrap().len(), 2);
+        assert_eq!(parse(" ; -- nothing\n").unwrap().len(), 0);
+        let error = parse("select 1; frobnicate").unwrap_err();
+        assert_eq!((error.message.as_str(), error.position), ("syntax error at or near \"frobnicate\"", Some(11)));
+        assert_eq!(parse("select 1 from").unwrap_err().message, "syntax error at end of input");
+        assert_eq!(parse("select 1 x y").unwrap_err().message, "syntax error at or near \"y\"");
+    }
+
+    #[test]
+    fn what_is_distinct_ends_before_and_and_or() {
+        let check = |text: &str, expected: &str| {
+            let ast::Expr::BinaryOp { left, op, .. } = parse_expression(text).unwrap() else { panic!("{text}") };
+            assert_eq!(format!("{left} | {op}"), expected);
+        };
+        check("a IS DISTINCT FROM b OR c", "a IS DISTINCT FROM b | OR");
+        check("a IS NOT DISTINCT FROM true AND c", "a IS NOT DISTINCT FROM true | AND");
+        check("a IS NOT DISTINCT FROM b + 1 AND c", "a IS NOT DISTINCT FROM b + 1 | AND");
+    }
+
+    #[test]
+    fn nesting_is_read_in_little_time() {
+        let nested = |open: &str, close: &str| format!("select {}1{}", open.repeat(40), close.repeat(40));
+        assert!(parse(&nested("abs(", ")")).is_ok());
+        assert!(parse(&nested("greatest(1, ", ", 2)")).is_ok());
+        let deep = format!("select {}true", "not (".repeat(200));
+        assert_eq!(refusal(&deep).0, "54001");
+    }
+
+    #[test]
+    fn copy_options_come_in_both_forms() {
+        let options = |sql: &str| match one(sql) {
+            Statement::CopyFrom(copy) => copy.options.clone(),
+            Statement::CopyTo(copy) => copy.options.clone(),
+            other => panic!("{other:?}"),
+        };
+        for sql in ["COPY t FROM STDIN WITH CSV HEADER", "copy t from stdin (format csv, header true)"] {
+            let options = options(sql);
+            assert_eq!(
+                (options.format, options.header, options.delimiter),
+                (CopyFormat::Csv, CopyHeader::Present, b',')
+            );
+        }
+        assert_eq!(options("COPY t (a, b) FROM STDIN").delimiter, b'\t');
+        assert_eq!(options("COPY (SELECT 1) TO STDOUT BINARY").format, CopyFormat::Binary);
+        assert_eq!(options("COPY t TO STDOUT WITH DELIMITER ';' NULL ''").null, "");
+        assert_eq!(refusal("COPY t FROM '/etc/passwd'").0, "0A000");
+        assert_eq!(refusal("COPY t FROM STDIN (format xml)").0, "22023");
+        assert_eq!(refusal("COPY t FROM STDIN (quote 'x')").0, "0A000");
+    }
+
+    #[test]
+    fn parameters_are_set_in_every_form() {
+        let set = |sql: &str| match one(sql) {
+            Statement::Set { name, value: SetValue::Value(value), local } => (name, value, local),
+            other => panic!("{other:?}"),
+        };
+        let expect = |sql: &str, name: &str, value: &str, local: bool| {
+            assert_eq!(set(sql), (name.to_owned(), value.to_owned(), local));
+        };
+        expect("SET statement_timeout = '5s'", "statement_timeout", "5s", false);
+        expect("SET LOCAL work_mem TO 64", "work_mem", "64", true);
+        expect("SET SESSION search_path TO public, \"A\"", "search_path", "public, \"A\"", false);
+        expect("SET TIME ZONE 'Europe/Berlin'", "timezone", "Europe/Berlin", false);
+        expect("SET extra_float_digits = -3", "extra_float_digits", "-3", false);
+        expect("SET my.name = on", "my.name", "on", false);
+        assert!(matches!(one("SHOW TIME ZONE"), Statement::Show { name } if name == "timezone"));
+        assert!(matches!(one("RESET ALL"), Statement::Reset { name: None }));
+        let modes = TransactionModes { isolation: Some(Isolation::Serializable), read_only: Some(true) };
+        assert!(
+            matches!(one("BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY"), Statement::Begin { modes: m, start: false } if m == modes)
+        );
+        assert!(matches!(one("START TRANSACTION READ ONLY"), Statement::Begin { start: true, .. }));
+    }
+
+    #[test]
+    fn what_is_not_supported_is_named() {
+        let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
+        check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
+        check("ALTER TABLE t DISABLE RULE a", "ALTER TABLE ... DISABLE RULE a is not supported");
+    }
+
+    #[test]
+    fn values_keep_their_defaults() {
+        let Statement::Insert(insert) = one("INSERT INTO s.t (a, \"B\") VALUES (1, DEFAULT)") else { panic!() };
+        assert_eq!(insert.columns, ["a", "B"]);
+        let InsertSource::Values(rows) = &insert.source else { panic!() };
+        assert!(rows.expression(0, 0).unwrap().is_some() && rows.expression(0, 1).unwrap().is_none());
+        assert!(matches!(one("INSERT INTO t DEFAULT VALUES"),
+            Statement::Insert(insert) if matches!(&insert.source, InsertSource::Values(rows) if rows.width == 0)));
+    }
+
+    #[test]
+    fn explain_takes_lists_of_options() {
+        let Statement::Explain { options, .. } = one("EXPLAIN (ANALYZE, BUFFERS off, FORMAT JSON) SELECT 1") else {
+            panic!()
+        };
+        assert!(options.analyze && options.json);
+        assert!(matches!(one("EXPLAIN (SELECT 1)"), Statement::Explain { .. }));
+    }
+}

@@ -1,0 +1,17 @@
+//! The syntax of code in the database: functions, procedures, triggers and PL/pgSQL.
+//!
+//! Modules in order; each uses only those above it.
+
+mod reading;
+mod conditions;
+pub mod program;
+pub mod plpgsql;
+pub mod routine;
+pub mod trigger;
+pub mod calls;
+pub mod reach;
+pub mod statement;
+pub mod template;
+
+pub use self::conditions::sqlstate_of;
+pub use self::reading::{literal, qualified};

@@ -1,0 +1,439 @@
+//! Parses PL/pgSQL (<https://www.postgresql.org/docs/15/plpgsql.html>).
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+
+use super::conditions::sqlstate_of;
+use super::program::{
+    Block, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise, SUBJECT, Source, Sql, Step,
+    Target,
+};
+use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
+use crate::tokens::{Cursor, offset_of, split, tokenize};
+
+/// Deepest nesting of statements. The parser and the interpreter recurse on the stack.
+const NESTING_MAX: usize = 40;
+/// Stands for `..`, which SQL's tokenizer would read as parts of numbers.
+const RANGE: &str = "{}";
+
+const SEVERITIES: [&str; 6] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING", "EXCEPTION"];
+const RAISE_OPTIONS: [&str; 8] = ["message", "detail", "hint", "errcode", "column", "constraint", "table", "schema"];
+
+pub fn parse_program(body: &str) -> Result<Program, SqlError> {
+    let parsed = interruptible(|| {
+        let text = with_ranges(body)?;
+        let tokens = tokenize(&text)?;
+        Parser { cursor: Cursor::new(&text, &tokens), around: Vec::new(), depth: 0 }.program()
+    });
+    // A position in the body would point to a wrong place of the client's statement.
+    parsed.map_err(|mut error| match error.position.take() {
+        Some(position) => {
+            let line = body.chars().take(position).filter(|letter| *letter == '\n').count() + 1;
+            error.with_context(format!("compilation of PL/pgSQL near line {line}"))
+        }
+        None => error,
+    })
+}
+
+/// The statements of a body in the language SQL.
+pub fn split_statements(body: &str) -> Result<Vec<Sql>, SqlError> {
+    Ok(split(interruptible(|| tokenize(body))?).iter().map(|tokens| Sql::statement(text_of(body, tokens))).collect())
+}
+
+fn with_ranges(body: &str) -> Result<String, SqlError> {
+    let mut text = body.to_owned();
+    // The tokenizer refuses `._`, as in `1.._count`. A letter in its place keeps all offsets.
+    for token in tokenize(&body.replace(".._", "..x"))? {
+        if matches!(token.token, Token::Period | Token::Number(..)) {
+            let last = offset_of(body, token.span.end).saturating_sub(1);
+            if text.get(last..last + 2) == Some("..") {
+                text.replace_range(last..last + 2, RANGE);
+            }
+        }
+    }
+    Ok(text)
+}
+
+struct Parser<'a> {
+    cursor: Cursor<'a>,
+    /// Labels of the enclosing blocks and loops, and whether they are loops.
+    around: Vec<(Option<String>, bool)>,
+    depth: usize,
+}
+
+impl Parser<'_> {
+    fn program(&mut self) -> Result<Program, SqlError> {
+        let mut on_conflict = OnConflict::Error;
+        if self.cursor.eat(&Token::Sharp) {
+            self.cursor.expect_word("variable_conflict")?;
+            if self.cursor.eat_word("use_variable") {
+                on_conflict = OnConflict::Variable;
+            } else if self.cursor.eat_word("use_column") {
+                on_conflict = OnConflict::Column;
+            } else {
+                self.cursor.expect_word("error")?;
+            }
+        }
+        let label = self.label()?;
+        let block = self.block(label)?;
+        let _ = self.cursor.eat(&Token::SemiColon);
+        self.cursor.expect_end()?;
+        Ok(Program { on_conflict, block })
+    }
+
+    fn label(&mut self) -> Result<Option<String>, SqlError> {
+        if !self.cursor.eat(&Token::ShiftLeft) {
+            return Ok(None);
+        }
+        let label = self.cursor.identifier()?;
+        self.cursor.expect(&Token::ShiftRight).map(|()| Some(label))
+    }
+
+    fn block(&mut self, label: Option<String>) -> Result<Block, SqlError> {
+        let mut block = Block { label, ..Block::default() };
+        while self.cursor.eat_word("declare") {
+            while !self.cursor.is_word("begin") && !self.cursor.is_word("declare") {
+                block.declarations.push(declaration(&mut self.cursor)?);
+                self.cursor.expect(&Token::SemiColon)?;
+            }
+        }
+        self.cursor.expect_word("begin")?;
+        self.around.push((block.label.clone(), false));
+        block.body = self.lines()?;
+        if self.cursor.eat_word("exception") {
+            while self.cursor.eat_word("when") {
+                block.handlers.push(Handler { conditions: conditions(&mut self.cursor)?, body: self.lines()? });
+            }
+        }
+        self.cursor.expect_word("end")?;
+        self.end_label().map(|()| block)
+    }
+
+    fn end_label(&mut self) -> Result<(), SqlError> {
+        let label = self.around.pop().and_then(|(label, _)| label);
+        match self.cursor.identifier() {
+            Ok(end) if Some(&end) != label.as_ref() => {
+                Err(syntax(format!("end label \"{end}\" differs from block's label")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn lines(&mut self) -> Result<Vec<Line>, SqlError> {
+        self.depth += 1;
+        if self.depth > NESTING_MAX {
+            return Err(SqlError::new(
+                STATEMENT_TOO_COMPLEX,
+                format!("statements may nest at most {NESTING_MAX} levels deep"),
+            ));
+        }
+        let mut lines = Vec::new();
+        while !["", "end", "else", "elsif", "elseif", "when", "exception"].contains(&ahead(&self.cursor, 0).as_str()) {
+            let number = self.cursor.rest().first().map_or(0, |token| token.span.start.line);
+            if !self.cursor.eat_word("null") {
+                lines.push(Line { number, step: self.step()? });
+            }
+            self.cursor.expect(&Token::SemiColon)?;
+        }
+        self.depth -= 1;
+        Ok(lines)
+    }
+
+    fn step(&mut self) -> Result<Step, SqlError> {
+        let label = self.label()?;
+        if [":=", "=", ".", "["].contains(&ahead(&self.cursor, 1).as_str()) {
+            return assignment(&mut self.cursor);
+        }
+        match ahead(&self.cursor, 0).as_str() {
+            "declare" | "begin" => self.block(label).map(Step::Block),
+            "loop" | "while" | "for" | "foreach" => self.repetition(label),
+            "if" => self.branches(),
+            "case" => self.cases(),
+            "exit" | "continue" => self.leave(),
+            "open" | "fetch" | "move" | "close" => Err(no_cursors()),
+            "call" => call(&mut self.cursor),
+            _ => plain_step(&mut self.cursor),
+        }
+    }
+
+    fn branches(&mut self) -> Result<Step, SqlError> {
+        let mut branches = Vec::new();
+        while ["if", "elsif", "elseif"].iter().any(|word| self.cursor.eat_word(word)) {
+            let condition = expression(&mut self.cursor, &["then"])?;
+            self.cursor.expect_word("then")?;
+            branches.push((condition, self.lines()?));
+        }
+        Ok(Step::Choose { subject: None, branches, otherwise: Some(self.otherwise("if")?.unwrap_or_default()) })
+    }
+
+    fn cases(&mut self) -> Result<Step, SqlError> {
+        self.cursor.skip(1);
+        let subject = expression(&mut self.cursor, &["when"]).ok();
+        let mut branches = Vec::new();
+        while self.cursor.eat_word("when") {
+            let text = text_until(&mut self.cursor, &["then"])?;
+            let condition = if subject.is_some() { format!("\"{SUBJECT}\" IN ({text})") } else { text.to_owned() };
+            self.cursor.expect_word("then")?;
+            branches.push((Sql::expression(&condition), self.lines()?));
+        }
+        Ok(Step::Choose { subject, branches, otherwise: self.otherwise("case")? })
+    }
+
+    fn otherwise(&mut self, statement: &str) -> Result<Option<Vec<Line>>, SqlError> {
+        let lines = self.cursor.eat_word("else").then(|| self.lines()).transpose()?;
+        self.cursor.expect_word("end")?;
+        self.cursor.expect_word(statement).map(|()| lines)
+    }
+
+    fn repetition(&mut self, label: Option<String>) -> Result<Step, SqlError> {
+        let over = iteration(&mut self.cursor)?;
+        self.cursor.expect_word("loop")?;
+        self.around.push((label.clone(), true));
+        let body = self.lines()?;
+        self.cursor.expect_word("end")?;
+        self.cursor.expect_word("loop")?;
+        self.end_label().map(|()| Step::Loop { label, over, body })
+    }
+
+    fn leave(&mut self) -> Result<Step, SqlError> {
+        let word = self.cursor.identifier()?.to_uppercase();
+        let continues = word == "CONTINUE";
+        let label = if self.cursor.is_word("when") { None } else { self.cursor.identifier().ok() };
+        let is_left = |(of, is_loop): &(Option<String>, bool)| match label {
+            Some(_) => *of == label && (*is_loop || !continues),
+            None => *is_loop,
+        };
+        if !self.around.iter().any(is_left) {
+            let named = label.map(|label| format!(" with label \"{label}\"")).unwrap_or_default();
+            return Err(syntax(format!("{word} cannot be used outside a loop{named}")));
+        }
+        Ok(Step::Leave { continues, label, condition: clause(&mut self.cursor, "when", &[])? })
+    }
+}
+
+fn declaration(cursor: &mut Cursor) -> Result<Declaration, SqlError> {
+    let name = cursor.identifier()?;
+    if cursor.eat_words(&["alias", "for"]) {
+        return Ok(Declaration::Alias { name, of: target(cursor)? });
+    }
+    if ["cursor", "refcursor", "scroll", "no"].iter().any(|word| cursor.is_word(word)) {
+        return Err(no_cursors());
+    }
+    let is_constant = cursor.eat_word("constant");
+    let type_name = text_until(cursor, &["not", "default", ":=", "="])?.to_owned();
+    let not_null = cursor.eat_words(&["not", "null"]);
+    let value = (cursor.eat_word("default") || becomes(cursor).is_ok()).then(|| expression(cursor, &[])).transpose()?;
+    Ok(Declaration::Variable { name, type_name, is_constant, not_null, value })
+}
+
+fn conditions(cursor: &mut Cursor) -> Result<Vec<Option<String>>, SqlError> {
+    let mut all = Vec::new();
+    while all.is_empty() || cursor.eat_word("or") {
+        all.push(if cursor.eat_word("others") { None } else { Some(sqlstate_of(&condition(cursor)?)?) });
+    }
+    cursor.expect_word("then").map(|()| all)
+}
+
+fn condition(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let condition = if cursor.eat_word("sqlstate") { string(cursor)? } else { cursor.identifier()? };
+    sqlstate_of(&condition).map(|_| condition)
+}
+
+fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
+    let (target, mut index) = (target(cursor)?, None);
+    if cursor.eat(&Token::LBracket) {
+        index = Some(expression(cursor, &["]"])?);
+        cursor.expect(&Token::RBracket)?;
+    }
+    becomes(cursor)?;
+    Ok(Step::Assign { target, index, value: value(cursor)? })
+}
+
+fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
+    if cursor.eat_word("foreach") {
+        let target = target(cursor)?;
+        if cursor.is_word("slice") {
+            return Err(SqlError::unsupported("FOREACH with SLICE is not supported"));
+        }
+        cursor.expect_word("in")?;
+        cursor.expect_word("array")?;
+        return Ok(Iteration::Elements { target, array: expression(cursor, &["loop"])? });
+    }
+    if !cursor.eat_word("for") {
+        return clause(cursor, "while", &["loop"]).map(Iteration::While);
+    }
+    let targets = list(cursor, target)?;
+    cursor.expect_word("in")?;
+    if cursor.eat_word("execute") {
+        return Ok(Iteration::Rows { targets, source: dynamic(cursor)?.0 });
+    }
+    let is_reverse = cursor.eat_word("reverse");
+    let first = text_until(cursor, &["loop", "{"])?;
+    if !(cursor.eat(&Token::LBrace) && cursor.eat(&Token::RBrace)) {
+        return Ok(Iteration::Rows { targets, source: Source::Static(Sql::statement(first)) });
+    }
+    let [name] = <[String; 1]>::try_from(targets.concat())
+        .map_err(|_| syntax("integer FOR loop must have only one target variable"))?;
+    let (from, to) = (Sql::expression(first), expression(cursor, &["by", "loop"])?);
+    Ok(Iteration::Range { name, is_reverse, from, to, by: clause(cursor, "by", &["loop"])? })
+}
+
+/// A statement that contains no others.
+fn plain_step(cursor: &mut Cursor) -> Result<Step, SqlError> {
+    let word = ahead(cursor, 0);
+    if !["return", "raise", "assert", "perform", "execute", "get", "commit", "rollback"].contains(&word.as_str()) {
+        return statement(cursor);
+    }
+    cursor.skip(1);
+    Ok(match word.as_str() {
+        "return" if cursor.eat_word("next") => Step::ReturnNext(value(cursor).ok()),
+        "return" if cursor.eat_words(&["query", "execute"]) => Step::ReturnQuery(dynamic(cursor)?.0),
+        "return" if cursor.eat_word("query") => {
+            Step::ReturnQuery(Source::Static(Sql::statement(text_until(cursor, &[])?)))
+        }
+        "return" => Step::Return(value(cursor).ok()),
+        "raise" if cursor.peek() == Some(&Token::SemiColon) => Step::RaiseAgain,
+        "raise" => Step::Raise(raise(cursor)?),
+        "assert" => Step::Assert {
+            condition: expression(cursor, &[","])?,
+            message: cursor.eat(&Token::Comma).then(|| expression(cursor, &[])).transpose()?,
+        },
+        "perform" => Step::Perform(expression(cursor, &[])?),
+        "execute" => dynamic(cursor).map(|(source, into)| Step::Run { source, into })?,
+        "get" => diagnostics(cursor)?,
+        _ if cursor.is_word("and") => return Err(SqlError::unsupported("AND CHAIN is not supported in PL/pgSQL")),
+        _ => Step::EndTransaction { commits: word == "commit" },
+    })
+}
+
+/// A statement of SQL, from which INTO is taken out.
+fn statement(cursor: &mut Cursor) -> Result<Step, SqlError> {
+    let (mut text, mut into) = (String::new(), None);
+    loop {
+        let part = until(cursor, &["into"]);
+        text.push_str(text_of(cursor.text, part));
+        if !cursor.eat_word("into") {
+            return Ok(Step::Run { source: Source::Static(Sql::statement(text)), into });
+        }
+        if part.last().is_some_and(|last| ["insert", "merge"].contains(&spelling(&last.token).as_str())) {
+            text.push_str(" INTO");
+        } else if into.replace(destination(cursor)?).is_some() {
+            return Err(syntax("INTO specified more than once"));
+        }
+        text.push(' ');
+    }
+}
+
+fn destination(cursor: &mut Cursor) -> Result<Destination, SqlError> {
+    Ok(Destination { is_strict: cursor.eat_word("strict"), targets: list(cursor, target)? })
+}
+
+fn dynamic(cursor: &mut Cursor) -> Result<(Source, Option<Destination>), SqlError> {
+    let (text, mut using, mut into) = (expression(cursor, &["into", "using", "loop"])?, Vec::new(), None);
+    loop {
+        if into.is_none() && cursor.eat_word("into") {
+            into = Some(destination(cursor)?);
+        } else if using.is_empty() && cursor.eat_word("using") {
+            using = list(cursor, |cursor| expression(cursor, &[",", "into", "loop"]))?;
+        } else {
+            return Ok((Source::Dynamic { text, using }, into));
+        }
+    }
+}
+
+fn call(cursor: &mut Cursor) -> Result<Step, SqlError> {
+    let tokens = until(cursor, &[]);
+    let mut inner = Cursor::new(cursor.text, &tokens[1..]);
+    name(&mut inner)?;
+    let targets = enclosed(&mut inner, |cursor| {
+        if ["=>", ":="].contains(&ahead(cursor, 1).as_str()) {
+            cursor.skip(2);
+        }
+        let mut argument = Cursor::new(cursor.text, until(cursor, &[",", ")"]));
+        Ok(target(&mut argument).ok().filter(|_| argument.is_end()))
+    })?;
+    Ok(Step::Call { call: Sql::statement(text_of(cursor.text, tokens)), targets })
+}
+
+fn raise(cursor: &mut Cursor) -> Result<Raise, SqlError> {
+    let severity = SEVERITIES.into_iter().find(|word| cursor.eat_word(word)).unwrap_or("EXCEPTION");
+    let mut raise = Raise { severity, condition: None, pieces: Vec::new(), arguments: Vec::new(), options: Vec::new() };
+    if let Some(format) = cursor.string() {
+        raise.pieces = format.replace("%%", "\0").split('%').map(|piece| piece.replace('\0', "%")).collect();
+        while cursor.eat(&Token::Comma) {
+            raise.arguments.push(expression(cursor, &[",", "using"])?);
+        }
+        if raise.arguments.len() + 1 != raise.pieces.len() {
+            let amount = if raise.arguments.len() < raise.pieces.len() { "few" } else { "many" };
+            return Err(syntax(format!("too {amount} parameters specified for RAISE")));
+        }
+    } else if !cursor.is_word("using") {
+        raise.condition = Some(condition(cursor)?);
+    }
+    if cursor.eat_word("using") {
+        raise.options = list(cursor, |cursor| {
+            let option = RAISE_OPTIONS.into_iter().find(|word| cursor.eat_word(word)).ok_or_else(|| cursor.error())?;
+            becomes(cursor)?;
+            Ok((option.to_owned(), expression(cursor, &[","])?))
+        })?;
+    }
+    Ok(raise)
+}
+
+fn diagnostics(cursor: &mut Cursor) -> Result<Step, SqlError> {
+    let _ = cursor.eat_word("current") || cursor.eat_word("stacked");
+    cursor.expect_word("diagnostics")?;
+    let items = list(cursor, |cursor| {
+        let target = target(cursor)?;
+        becomes(cursor)?;
+        Ok((target, cursor.identifier()?))
+    });
+    items.map(Step::Diagnostics)
+}
+
+fn target(cursor: &mut Cursor) -> Result<Target, SqlError> {
+    if let Some(Token::Placeholder(name)) = cursor.peek() {
+        cursor.skip(1);
+        return Ok(vec![name.clone()]);
+    }
+    let mut parts = vec![cursor.identifier()?];
+    while cursor.eat(&Token::Period) {
+        parts.push(cursor.identifier()?);
+    }
+    Ok(parts)
+}
+
+fn becomes(cursor: &mut Cursor) -> Result<(), SqlError> {
+    if cursor.eat(&Token::Assignment) { Ok(()) } else { cursor.expect(&Token::Eq) }
+}
+
+fn expression(cursor: &mut Cursor, ends: &[&str]) -> Result<Sql, SqlError> {
+    text_until(cursor, ends).map(Sql::expression)
+}
+
+/// An expression up to the semicolon. `ROW(a, b)` and `(a, b)` become a query with two columns.
+fn value(cursor: &mut Cursor) -> Result<Sql, SqlError> {
+    let mut row = Cursor::new(cursor.text, cursor.rest());
+    let whole = expression(cursor, &[])?;
+    let _ = row.eat_word("row");
+    let is_query = ["select", "with", "values"].contains(&ahead(&row, 1).as_str());
+    Ok(match enclosed(&mut row, |row| text_until(row, &[",", ")"])) {
+        Ok(fields) if fields.len() > 1 && !is_query && ahead(&row, 0) == ";" => Sql::expression(&fields.join(", ")),
+        _ => whole,
+    })
+}
+
+/// The expression behind an optional keyword.
+fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>, SqlError> {
+    cursor.eat_word(word).then(|| expression(cursor, ends)).transpose()
+}
+
+fn syntax(message: impl Into<String>) -> SqlError {
+    SqlError::new(SYNTAX_ERROR, message)
+}
+
+fn no_cursors() -> SqlError {
+    SqlError::unsupported("cursors are not supported in PL/pgSQL").with_hint("Use FOR record IN query LOOP.")
+}

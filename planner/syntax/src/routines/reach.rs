@@ -1,0 +1,114 @@
+//! The relations that a PL/pgSQL program names, from the syntax trees of its statements.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{self, ObjectName, Visitor};
+
+use super::calls::calls_any;
+use super::program::{Block, Declaration, Iteration, Line, Source, Sql, Step};
+use crate::name::object_name;
+use crate::tokens::tokenize;
+use crate::trees::parse_sql;
+use crate::walk::Walk;
+
+/// The relations of one statement.
+#[derive(Default)]
+pub struct Reach {
+    /// Their names, without schemas.
+    pub names: Vec<String>,
+    /// Whether the statement may write to them.
+    pub writes: bool,
+}
+
+impl Reach {
+    /// `None` if the statement may reach relations that it does not name: it calls a routine, or it is neither a query
+    /// nor a change of rows.
+    pub fn of(text: &str, is_routine: &dyn Fn(&str) -> bool) -> Option<Self> {
+        let statement = parse_sql(text, &tokenize(text).ok()?).ok()?;
+        let mut reach = Self::default();
+        (!calls_any(&statement, is_routine) && statement.walk(&mut reach).is_continue()).then_some(reach)
+    }
+}
+
+impl Visitor for Reach {
+    type Break = ();
+
+    fn pre_visit_statement(&mut self, statement: &ast::Statement) -> ControlFlow<()> {
+        match statement {
+            ast::Statement::Query(_) => {}
+            ast::Statement::Insert(_) | ast::Statement::Update(_) | ast::Statement::Delete(_) => self.writes = true,
+            _ => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<()> {
+        let Ok(name) = object_name(name) else { return ControlFlow::Break(()) };
+        self.names.push(name.name);
+        ControlFlow::Continue(())
+    }
+}
+
+/// All statements and expressions of a block; `None` if it has EXECUTE, whose statement is not known before it runs.
+pub fn statements_of(block: &Block) -> Option<Vec<&Sql>> {
+    let mut found = Statements::default();
+    found.block(block)?;
+    Some(found.0)
+}
+
+#[derive(Default)]
+struct Statements<'a>(Vec<&'a Sql>);
+
+impl<'a> Statements<'a> {
+    fn block(&mut self, block: &'a Block) -> Option<()> {
+        self.0.extend(block.declarations.iter().filter_map(|declaration| match declaration {
+            Declaration::Variable { value, .. } => value.as_ref(),
+            Declaration::Alias { .. } => None,
+        }));
+        self.lines(&block.body)?;
+        block.handlers.iter().try_for_each(|handler| self.lines(&handler.body))
+    }
+
+    fn lines(&mut self, lines: &'a [Line]) -> Option<()> {
+        lines.iter().try_for_each(|line| self.step(&line.step))
+    }
+
+    fn step(&mut self, step: &'a Step) -> Option<()> {
+        match step {
+            Step::Block(block) => self.block(block)?,
+            Step::Assign { index: other, value: sql, .. } | Step::Assert { condition: sql, message: other } => {
+                self.0.extend(other.iter().chain([sql]));
+            }
+            Step::Choose { subject, branches, otherwise } => {
+                self.0.extend(subject.iter().chain(branches.iter().map(|(condition, _)| condition)));
+                branches.iter().map(|(_, lines)| lines).chain(otherwise).try_for_each(|lines| self.lines(lines))?;
+            }
+            Step::Loop { over, body, .. } => {
+                self.iteration(over)?;
+                self.lines(body)?;
+            }
+            Step::Leave { condition: sql, .. } | Step::Return(sql) | Step::ReturnNext(sql) => self.0.extend(sql),
+            Step::ReturnQuery(source) | Step::Run { source, .. } => self.source(source)?,
+            Step::Raise(raise) => self.0.extend(raise.arguments.iter().chain(raise.options.iter().map(|(_, sql)| sql))),
+            Step::Perform(sql) | Step::Call { call: sql, .. } => self.0.push(sql),
+            Step::RaiseAgain | Step::Diagnostics(_) | Step::EndTransaction { .. } => {}
+        }
+        Some(())
+    }
+
+    fn iteration(&mut self, over: &'a Iteration) -> Option<()> {
+        match over {
+            Iteration::While(condition) => self.0.extend(condition),
+            Iteration::Range { from, to, by, .. } => self.0.extend(by.iter().chain([from, to])),
+            Iteration::Rows { source, .. } => self.source(source)?,
+            Iteration::Elements { array, .. } => self.0.push(array),
+        }
+        Some(())
+    }
+
+    fn source(&mut self, source: &'a Source) -> Option<()> {
+        let Source::Static(sql) = source else { return None };
+        self.0.push(sql);
+        Some(())
+    }
+}

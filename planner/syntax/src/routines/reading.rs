@@ -1,0 +1,88 @@
+//! Reads the parts of a statement that are kept as text, and writes names and constants.
+
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+
+use crate::name::Name;
+use crate::tokens::{Cursor, slice};
+
+/// Reads tokens up to one of `ends`, which are keywords or symbols. Those within brackets or CASE do not count.
+pub(crate) fn until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> &'a [TokenWithSpan] {
+    let (rest, mut depth, mut count) = (cursor.rest(), 0_usize, 0);
+    while let Some(token) = rest.get(count) {
+        let is_name = count > 0 && matches!(spelling(&rest[count - 1].token).as_str(), "." | "as");
+        let spelled =
+            if is_name && matches!(token.token, Token::Word(_)) { String::new() } else { spelling(&token.token) };
+        match spelled.as_str() {
+            ";" => break,
+            end if depth == 0 && ends.contains(&end) => break,
+            "(" | "[" | "case" => depth += 1,
+            ")" | "]" | "end" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        count += 1;
+    }
+    cursor.skip(count);
+    &rest[..count]
+}
+
+/// Like [`until`], for a part that must not be empty.
+pub(crate) fn text_until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> Result<&'a str, SqlError> {
+    match until(cursor, ends) {
+        [] => Err(cursor.error()),
+        tokens => Ok(text_of(cursor.text, tokens)),
+    }
+}
+
+pub(crate) fn text_of<'a>(text: &'a str, tokens: &[TokenWithSpan]) -> &'a str {
+    tokens.first().zip(tokens.last()).map_or("", |(first, last)| slice(text, first, last))
+}
+
+/// A token in lower case. Quotes stay, so no name or string equals a keyword.
+pub(crate) fn spelling(token: &Token) -> String {
+    token.to_string().to_lowercase()
+}
+
+/// The spelling of a later token; empty behind the end.
+pub(crate) fn ahead(cursor: &Cursor, place: usize) -> String {
+    cursor.rest().get(place).map(|token| spelling(&token.token)).unwrap_or_default()
+}
+
+pub(crate) fn name(cursor: &mut Cursor) -> Result<Name, SqlError> {
+    cursor.qualified().map(|(schema, name)| Name { schema, name })
+}
+
+pub(crate) fn string(cursor: &mut Cursor) -> Result<String, SqlError> {
+    cursor.string().ok_or_else(|| cursor.error())
+}
+
+pub(crate) fn list<'a, T>(
+    cursor: &mut Cursor<'a>,
+    mut one: impl FnMut(&mut Cursor<'a>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
+    let mut all = vec![one(cursor)?];
+    while cursor.eat(&Token::Comma) {
+        all.push(one(cursor)?);
+    }
+    Ok(all)
+}
+
+/// A list in parentheses, which may be empty.
+pub(crate) fn enclosed<'a, T>(
+    cursor: &mut Cursor<'a>,
+    one: impl FnMut(&mut Cursor<'a>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
+    cursor.expect(&Token::LParen)?;
+    let all = if cursor.peek() == Some(&Token::RParen) { Vec::new() } else { list(cursor, one)? };
+    cursor.expect(&Token::RParen)?;
+    Ok(all)
+}
+
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+pub fn qualified(namespace: &str, name: &str) -> String {
+    format!("{}.{}", quote_identifier(namespace), quote_identifier(name))
+}

@@ -1,0 +1,310 @@
+//! The definition of a function or procedure. The catalog stores it as the text that `pg_get_functiondef` shows.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
+
+use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
+use crate::name::Name;
+use crate::tokens::{Cursor, tokenize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routine {
+    pub name: Name,
+    pub is_procedure: bool,
+    pub parameters: Vec<Parameter>,
+    /// Name of the result's type; `None` if the parameters determine it.
+    pub returns: Option<String>,
+    pub returns_set: bool,
+    pub language: String,
+    pub body: String,
+    /// `STABLE` or `IMMUTABLE`; `None` for a volatile routine.
+    pub stability: Option<&'static str>,
+    pub is_strict: bool,
+    /// Whether the routine runs with its owner's privileges.
+    pub is_definer: bool,
+    /// Parameters of the session that have other values during a call.
+    pub settings: Vec<(String, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Parameter {
+    pub mode: Mode,
+    pub name: Option<String>,
+    pub type_name: String,
+    pub default: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    In,
+    Out,
+    InOut,
+    /// A column of RETURNS TABLE.
+    Table,
+}
+
+/// A routine as DROP, ALTER, GRANT and COMMENT name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoutineName {
+    /// `None` for ROUTINE.
+    pub is_procedure: Option<bool>,
+    pub name: Name,
+    /// Types of the input parameters; `None` if the name must be unique.
+    pub types: Option<Vec<String>>,
+}
+
+/// Words that begin an option, and so end the type of the result.
+const OPTIONS: [&str; 22] = [
+    "as",
+    "begin",
+    "called",
+    "cost",
+    "external",
+    "immutable",
+    "language",
+    "leakproof",
+    "not",
+    "parallel",
+    "reset",
+    "return",
+    "returns",
+    "rows",
+    "security",
+    "set",
+    "stable",
+    "strict",
+    "support",
+    "transform",
+    "volatile",
+    "window",
+];
+
+impl Parameter {
+    pub fn is_input(&self) -> bool {
+        matches!(self.mode, Mode::In | Mode::InOut)
+    }
+
+    pub fn is_output(&self) -> bool {
+        self.mode != Mode::In
+    }
+
+    fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
+        let before = mode(cursor)?;
+        // A second word is the type, unless it continues a type's name or ends the parameter.
+        let has_name = matches!(cursor.rest().get(1).map(|token| &token.token), Some(Token::Word(_)))
+            && !["precision", "varying", "with", "without", "default", "array"].contains(&ahead(cursor, 1).as_str());
+        let name = has_name.then(|| cursor.identifier()).transpose()?;
+        let mode = before.or(mode(cursor)?).unwrap_or(Mode::In);
+        let type_name = text_until(cursor, &[",", ")", "default", "="])?.to_owned();
+        let has_default = cursor.eat_word("default") || cursor.eat(&Token::Eq);
+        let default = has_default.then(|| text_until(cursor, &[",", ")"]).map(str::to_owned)).transpose()?;
+        Ok(Self { mode, name, type_name, default })
+    }
+
+    fn shown(&self, of_procedure: bool, with_default: bool) -> String {
+        let mode = match self.mode {
+            Mode::In if of_procedure => "IN ",
+            Mode::In | Mode::Table => "",
+            Mode::Out => "OUT ",
+            Mode::InOut => "INOUT ",
+        };
+        let name = self.name.as_ref().map(|name| quote_identifier(name) + " ").unwrap_or_default();
+        let default = self.default.as_ref().filter(|_| with_default).map(|text| format!(" DEFAULT {text}"));
+        format!("{mode}{name}{}{}", self.type_name, default.unwrap_or_default())
+    }
+}
+
+fn mode(cursor: &mut Cursor) -> Result<Option<Mode>, SqlError> {
+    if cursor.is_word("variadic") {
+        return Err(SqlError::unsupported("VARIADIC parameters are not supported").with_hint("Pass an array."));
+    }
+    let modes: [(&[&str], Mode); 4] =
+        [(&["in", "out"], Mode::InOut), (&["inout"], Mode::InOut), (&["in"], Mode::In), (&["out"], Mode::Out)];
+    Ok(modes.into_iter().find(|(words, _)| cursor.eat_words(words)).map(|(_, mode)| mode))
+}
+
+impl Routine {
+    /// Parses a text of [`Self::definition`].
+    pub fn parse(definition: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(definition)?;
+        let mut cursor = Cursor::new(definition, &tokens);
+        let _ = cursor.eat_words(&["create", "or", "replace"]);
+        Self::read(&mut cursor)
+    }
+
+    /// Reads a definition from the word FUNCTION or PROCEDURE on.
+    pub(crate) fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
+        let is_procedure = cursor.identifier()? == "procedure";
+        let (name, parameters) = (name(cursor)?, enclosed(cursor, Parameter::read)?);
+        let mut routine = Self { name, is_procedure, parameters, ..Self::default() };
+        if !is_procedure && cursor.eat_words(&["returns", "table"]) {
+            let columns = enclosed(cursor, Parameter::read)?;
+            routine.parameters.extend(columns.into_iter().map(|column| Parameter { mode: Mode::Table, ..column }));
+            routine.returns_set = true;
+        } else if !is_procedure && !cursor.is_word_at(1, "null") && cursor.eat_word("returns") {
+            routine.returns_set = cursor.eat_word("setof");
+            routine.returns = Some(text_until(cursor, &OPTIONS)?.to_owned());
+        }
+        let mut body = None;
+        while !cursor.is_end() {
+            if cursor.eat_word("as") {
+                body = list(cursor, string)?.pop();
+            } else if cursor.eat_word("language") {
+                routine.language = language(cursor)?;
+            } else if cursor.eat_word("return") {
+                (routine.language, body) = ("sql".to_owned(), Some(format!("SELECT {}", text_until(cursor, &[])?)));
+            } else {
+                routine.read_option(cursor)?;
+            }
+        }
+        routine.body = body.ok_or_else(|| SqlError::new(INVALID_FUNCTION_DEFINITION, "no function body specified"))?;
+        Ok(routine)
+    }
+
+    /// Applies the options of an ALTER.
+    pub fn alter(&mut self, options: &str) -> Result<(), SqlError> {
+        let tokens = tokenize(options)?;
+        let mut cursor = Cursor::new(options, &tokens);
+        while !cursor.is_end() && !cursor.is_word("restrict") {
+            self.read_option(&mut cursor)?;
+        }
+        Ok(())
+    }
+
+    fn read_option(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
+        let unknown = cursor.error();
+        match cursor.identifier()?.as_str() {
+            "volatile" => self.stability = None,
+            "stable" => self.stability = Some("STABLE"),
+            "immutable" => self.stability = Some("IMMUTABLE"),
+            "strict" => self.is_strict = true,
+            "returns" if cursor.eat_words(&["null", "on", "null", "input"]) => self.is_strict = true,
+            "called" if cursor.eat_words(&["on", "null", "input"]) => self.is_strict = false,
+            "security" if cursor.eat_word("definer") => self.is_definer = true,
+            "security" if cursor.eat_word("invoker") => self.is_definer = false,
+            "reset" if cursor.eat_word("all") => self.settings.clear(),
+            word @ ("set" | "reset") => {
+                let (prefix, name) = cursor.qualified()?;
+                let name = prefix.map(|prefix| prefix + ".").unwrap_or_default() + &name;
+                self.settings.retain(|(other, _)| !other.eq_ignore_ascii_case(&name));
+                if word == "set" {
+                    self.settings.push((name, setting(cursor)?));
+                }
+            }
+            // Hints for PostgreSQL's planner.
+            "cost" | "rows" | "parallel" | "not" => cursor.skip(1),
+            "leakproof" | "external" => {}
+            "begin" => {
+                return Err(
+                    SqlError::unsupported("BEGIN ATOMIC is not supported").with_hint("Write the body as a string.")
+                );
+            }
+            word @ ("window" | "transform" | "support" | "depends") => {
+                return Err(SqlError::unsupported(format!("{} is not supported for functions", word.to_uppercase())));
+            }
+            _ => return Err(unknown),
+        }
+        Ok(())
+    }
+
+    pub fn word(&self) -> &'static str {
+        if self.is_procedure { "procedure" } else { "function" }
+    }
+
+    /// The name with the types of the inputs, which is unique in a schema.
+    pub fn signature(&self) -> String {
+        let inputs = self.parameters.iter().filter(|of| of.is_input()).map(|of| of.type_name.as_str());
+        format!("{}({})", quote_identifier(&self.name.name), inputs.collect::<Vec<_>>().join(","))
+    }
+
+    pub fn type_names(&self) -> impl Iterator<Item = &String> {
+        self.parameters.iter().map(|of| &of.type_name).chain(&self.returns)
+    }
+
+    pub fn path(&self) -> String {
+        qualified(self.name.schema.as_deref().unwrap_or("public"), &self.name.name)
+    }
+
+    pub fn arguments(&self, with_defaults: bool) -> String {
+        let listed = self.parameters.iter().filter(|of| of.mode != Mode::Table);
+        listed.map(|of| of.shown(self.is_procedure, with_defaults)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The text behind RETURNS; `None` for a procedure.
+    pub fn result(&self) -> Option<String> {
+        let columns = self.parameters.iter().filter(|of| of.mode == Mode::Table).map(|of| of.shown(false, false));
+        match columns.collect::<Vec<_>>().join(", ") {
+            _ if self.is_procedure => None,
+            columns if !columns.is_empty() => Some(format!("TABLE({columns})")),
+            _ => Some(format!("{}{}", if self.returns_set { "SETOF " } else { "" }, self.returns.as_ref()?)),
+        }
+    }
+
+    pub fn definition(&self) -> String {
+        let mut lines =
+            vec![format!("CREATE OR REPLACE {} {}({})", self.word().to_uppercase(), self.path(), self.arguments(true))];
+        lines.extend(self.result().map(|result| format!(" RETURNS {result}")));
+        lines.push(format!(" LANGUAGE {}", self.language));
+        let flags = [self.stability, self.is_strict.then_some("STRICT"), self.is_definer.then_some("SECURITY DEFINER")];
+        lines.push(flags.into_iter().flatten().flat_map(|flag| [" ", flag]).collect());
+        lines.retain(|line| !line.is_empty());
+        for (name, value) in &self.settings {
+            let values: Vec<String> = value.split(", ").map(literal).collect();
+            lines.push(format!(" SET {} TO {}", quote_identifier(name), values.join(", ")));
+        }
+        let mut quote = format!("${}", self.word());
+        while self.body.contains(&quote) {
+            quote.push('x');
+        }
+        format!("{}\nAS {quote}${}{quote}$\n", lines.join("\n"), self.body)
+    }
+}
+
+pub(crate) fn language(cursor: &mut Cursor) -> Result<String, SqlError> {
+    cursor.string().map_or_else(|| cursor.identifier(), Ok)
+}
+
+fn setting(cursor: &mut Cursor) -> Result<String, SqlError> {
+    if cursor.is_word("from") {
+        return Err(SqlError::unsupported("SET FROM CURRENT is not supported").with_hint("Name the value."));
+    }
+    if !cursor.eat(&Token::Eq) {
+        cursor.expect_word("to")?;
+    }
+    Ok(list(cursor, constant)?.join(", "))
+}
+
+/// A string, a name or a number, as text.
+pub(crate) fn constant(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
+    if let Some(Token::Number(number, _)) = cursor.peek() {
+        cursor.skip(1);
+        return Ok(format!("{sign}{number}"));
+    }
+    cursor.string().map_or_else(|| cursor.identifier(), Ok)
+}
+
+impl RoutineName {
+    /// `word` is `function`, `procedure` or `routine`.
+    pub(crate) fn read(cursor: &mut Cursor, word: &str) -> Result<Self, SqlError> {
+        let name = name(cursor)?;
+        let parameters =
+            (cursor.peek() == Some(&Token::LParen)).then(|| enclosed(cursor, Parameter::read)).transpose()?;
+        let types = parameters.map(|all| all.into_iter().filter(Parameter::is_input).map(|of| of.type_name).collect());
+        Ok(Self { is_procedure: (word != "routine").then_some(word == "procedure"), name, types })
+    }
+
+    /// Reads a `regproc` or a `regprocedure`.
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut cursor = Cursor::new(text, &tokens);
+        let name = Self::read(&mut cursor, "routine").ok().filter(|_| cursor.is_end());
+        name.ok_or_else(|| SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\"")))
+    }
+
+    pub fn word(&self) -> &'static str {
+        if self.is_procedure == Some(true) { "procedure" } else { "function" }
+    }
+}

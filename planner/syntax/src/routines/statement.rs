@@ -1,0 +1,209 @@
+//! Statements that define or run code.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::error::SqlError;
+
+use super::calls::{CallName, arguments_of};
+use super::plpgsql::parse_program;
+use super::program::Program;
+use super::reading::{ahead, list, name, string, text_until};
+use super::routine::{Routine, RoutineName, language};
+use super::trigger::CreateTrigger;
+use crate::calls::Callable;
+use crate::name::Name;
+use crate::tokens::Cursor;
+
+#[derive(Debug)]
+pub enum CodeStatement {
+    Do(Program),
+    Call(Call),
+    /// `CALL run_job(id)`
+    RunJob(Call),
+    Define {
+        tag: String,
+        change: Box<Definition>,
+    },
+}
+
+#[derive(Debug)]
+pub struct Call {
+    pub name: CallName,
+    /// The query that computes the arguments; `None` if there are none.
+    pub arguments: Option<Arc<ast::Query>>,
+}
+
+#[derive(Debug)]
+pub enum Definition {
+    CreateRoutine {
+        routine: Routine,
+        replaces: bool,
+    },
+    AlterRoutine(RoutineName, RoutineChange),
+    DropRoutines {
+        names: Vec<RoutineName>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    CreateTrigger(CreateTrigger),
+    /// `name` is `None` for all triggers of the table.
+    AlterTriggers {
+        table: Name,
+        name: Option<String>,
+        change: TriggerChange,
+    },
+}
+
+#[derive(Debug)]
+pub enum RoutineChange {
+    Rename(String),
+    Move(String),
+    Options(String),
+    Comment(String),
+}
+
+#[derive(Debug)]
+pub enum TriggerChange {
+    Enable(bool),
+    Rename(String),
+    Comment(String),
+    Drop { if_exists: bool },
+}
+
+pub(crate) const ROUTINE_WORDS: [&str; 3] = ["function", "procedure", "routine"];
+
+impl CodeStatement {
+    /// Reads DO or a definition; `None` for other statements. `verb` is the first word.
+    pub(crate) fn read(cursor: &Cursor, verb: &str) -> Result<Option<Self>, SqlError> {
+        if !["do", "create", "alter", "drop", "comment"].contains(&verb) {
+            return Ok(None);
+        }
+        let cursor = &mut Cursor::new(cursor.text, &cursor.rest()[1..]);
+        if verb == "do" {
+            return block(cursor).map(|program| Some(Self::Do(program)));
+        }
+        let replaces = verb == "create" && cursor.eat_words(&["or", "replace"]);
+        let _ = verb == "comment" && cursor.eat_word("on");
+        let noun = ahead(cursor, 0);
+        let change = match (verb, noun.as_str()) {
+            ("create", "function" | "procedure") => {
+                Some(Definition::CreateRoutine { routine: Routine::read(cursor)?, replaces })
+            }
+            ("create", "constraint" | "event") if cursor.is_word_at(1, "trigger") => {
+                return Err(SqlError::unsupported(format!("{noun} triggers are not supported")));
+            }
+            ("create", _) if cursor.eat_word("trigger") => {
+                Some(Definition::CreateTrigger(CreateTrigger::read(cursor, replaces)?))
+            }
+            ("create", _) => None,
+            ("alter", _) if cursor.eat_word("table") => switch_triggers(cursor)?,
+            _ if cursor.eat_word("trigger") => Some(change_trigger(cursor, verb)?),
+            _ if ROUTINE_WORDS.iter().any(|word| cursor.eat_word(word)) => change_routine(cursor, verb, &noun)?,
+            _ => None,
+        };
+        let Some(change) = change else { return Ok(None) };
+        cursor.expect_end()?;
+        let tag = if verb == "comment" { verb.to_owned() } else { format!("{verb} {noun}") };
+        Ok(Some(Self::Define { tag: tag.to_uppercase(), change: Box::new(change) }))
+    }
+
+    /// Reads a CALL in the form of its SELECT; `None` for a built-in procedure that runs within a plan.
+    pub(crate) fn of_call(query: &ast::Query) -> Option<Self> {
+        let call = Call::of_query(query)?;
+        match Callable::find(&call.name.name.name).map(|built_in| built_in.name) {
+            Some("run_job") if call.name.arguments.len() == 1 => Some(Self::RunJob(call)),
+            Some(_) => None,
+            None => Some(Self::Call(call)),
+        }
+    }
+}
+
+impl Call {
+    /// Reads `SELECT procedure(...)`; `None` for any other query.
+    fn of_query(query: &ast::Query) -> Option<Self> {
+        let mut query = query.clone();
+        let ast::SetExpr::Select(select) = query.body.as_mut() else { return None };
+        let ([item], []) = (select.projection.as_slice(), select.from.as_slice()) else { return None };
+        let ast::SelectItem::UnnamedExpr(expr) = item else { return None };
+        let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expr else {
+            return None;
+        };
+        let name = CallName::new(name, &list.args)?;
+        select.projection = arguments_of(&list.args).into_iter().map(ast::SelectItem::UnnamedExpr).collect();
+        Some(Self { arguments: (!name.arguments.is_empty()).then(|| Arc::new(query)), name })
+    }
+}
+
+fn block(cursor: &mut Cursor) -> Result<Program, SqlError> {
+    let before = cursor.eat_word("language").then(|| language(cursor)).transpose()?;
+    let body = string(cursor)?;
+    let behind = cursor.eat_word("language").then(|| language(cursor)).transpose()?;
+    cursor.expect_end()?;
+    match before.or(behind).filter(|language| language != "plpgsql") {
+        Some(other) => {
+            Err(SqlError::unsupported(format!("language \"{other}\" does not support inline code execution")))
+        }
+        None => parse_program(&body),
+    }
+}
+
+/// `None` for OWNER TO, which is a statement about roles.
+fn change_routine(cursor: &mut Cursor, verb: &str, noun: &str) -> Result<Option<Definition>, SqlError> {
+    if verb == "drop" {
+        let if_exists = cursor.eat_words(&["if", "exists"]);
+        let names = list(cursor, |cursor| RoutineName::read(cursor, noun))?;
+        return Ok(Some(Definition::DropRoutines { names, if_exists, cascade: cascades(cursor) }));
+    }
+    let name = RoutineName::read(cursor, noun)?;
+    let change = if verb == "comment" {
+        RoutineChange::Comment(comment(cursor)?)
+    } else if cursor.is_word("owner") {
+        return Ok(None);
+    } else if cursor.eat_words(&["rename", "to"]) {
+        RoutineChange::Rename(cursor.identifier()?)
+    } else if cursor.eat_words(&["set", "schema"]) {
+        RoutineChange::Move(cursor.identifier()?)
+    } else {
+        RoutineChange::Options(text_until(cursor, &[])?.to_owned())
+    };
+    Ok(Some(Definition::AlterRoutine(name, change)))
+}
+
+fn change_trigger(cursor: &mut Cursor, verb: &str) -> Result<Definition, SqlError> {
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let trigger = cursor.identifier()?;
+    cursor.expect_word("on")?;
+    let table = name(cursor)?;
+    let change = match verb {
+        "comment" => TriggerChange::Comment(comment(cursor)?),
+        "alter" if cursor.eat_words(&["rename", "to"]) => TriggerChange::Rename(cursor.identifier()?),
+        "alter" => return Err(cursor.error()),
+        _ => {
+            cascades(cursor);
+            TriggerChange::Drop { if_exists }
+        }
+    };
+    Ok(Definition::AlterTriggers { table, name: Some(trigger), change })
+}
+
+/// `ALTER TABLE t ENABLE TRIGGER ...`; `None` for other changes of a table.
+fn switch_triggers(cursor: &mut Cursor) -> Result<Option<Definition>, SqlError> {
+    let _ = cursor.eat_word("only");
+    let table = name(cursor)?;
+    let enables = cursor.eat_words(&["enable", "trigger"]);
+    if !enables && !cursor.eat_words(&["disable", "trigger"]) {
+        return Ok(None);
+    }
+    let name = if cursor.eat_word("all") || cursor.eat_word("user") { None } else { Some(cursor.identifier()?) };
+    Ok(Some(Definition::AlterTriggers { table, name, change: TriggerChange::Enable(enables) }))
+}
+
+fn cascades(cursor: &mut Cursor) -> bool {
+    !cursor.eat_word("restrict") && cursor.eat_word("cascade")
+}
+
+fn comment(cursor: &mut Cursor) -> Result<String, SqlError> {
+    cursor.expect_word("is")?;
+    if cursor.eat_word("null") { Ok(String::new()) } else { string(cursor) }
+}

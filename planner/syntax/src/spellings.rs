@@ -1,0 +1,154 @@
+//! Clauses that sqlparser reads in one spelling only. Their tokens are brought into that spelling.
+
+use datafusion::sql::sqlparser::ast::{Expr, TableFactor};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::dialect::Postgres;
+
+/// The table hint that stands for ONLY, which sqlparser does not know.
+const ONLY_HINT: &str = "meridian.only";
+
+/// Options of a sequence in the order that sqlparser demands.
+const SEQUENCE_OPTIONS: [Keyword; 6] =
+    [Keyword::INCREMENT, Keyword::MINVALUE, Keyword::MAXVALUE, Keyword::START, Keyword::CACHE, Keyword::CYCLE];
+
+/// Quote that marks the condition among the parts of a conflict target.
+pub(crate) const CONDITION_QUOTE: char = '[';
+
+pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let mut at = 0;
+    while at < tokens.len() {
+        match [0, 1, 2].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword)) {
+            // Row locks never block foreign keys here, so each weaker mode is the stronger one.
+            [Keyword::FOR, Keyword::NO, Keyword::KEY]
+            | [Keyword::FOR, Keyword::KEY, Keyword::UPDATE | Keyword::SHARE] => {
+                tokens.remove(at + 1);
+                continue;
+            }
+            // `OF a, b` becomes one clause for each table.
+            [Keyword::FOR, Keyword::UPDATE | Keyword::SHARE, Keyword::OF] if is(&tokens, at + 4, &Token::Comma) => {
+                let clause = tokens[at..at + 3].to_vec();
+                tokens.splice(at + 4..at + 5, clause);
+            }
+            [Keyword::AS, Keyword::IDENTITY, _] if is(&tokens, at + 2, &Token::LParen) => {
+                sort_options(&mut tokens[at + 3..])
+            }
+            [Keyword::ON, Keyword::CONFLICT, _] if is(&tokens, at + 2, &Token::LParen) => {
+                quote_conflict_target(&mut tokens, at + 2)
+            }
+            // In CREATE INDEX. Without inheritance, ONLY has no effect.
+            [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
+            [_, Keyword::ONLY, _] if precedes_table(&tokens, at) => only_to_hint(&mut tokens, at + 1),
+            // In CREATE INDEX. Indexes have no files.
+            [_, Keyword::TABLESPACE, _]
+                if is(&tokens, at, &Token::RParen)
+                    && at + 2 < tokens.len()
+                    && tokens[1..3].iter().any(|word| keyword(word) == Keyword::INDEX) =>
+            {
+                tokens.drain(at + 1..at + 3);
+            }
+            // In MERGE.
+            [Keyword::INSERT, Keyword::DEFAULT, Keyword::VALUES] => {
+                let default = tokens.remove(at + 1);
+                let span = default.span;
+                tokens.splice(
+                    at + 2..at + 2,
+                    [TokenWithSpan::new(Token::LParen, span), default, TokenWithSpan::new(Token::RParen, span)],
+                );
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    tokens
+}
+
+/// Whether a table is written with ONLY.
+pub fn is_only(factor: &TableFactor) -> bool {
+    let TableFactor::Table { with_hints, .. } = factor else { return false };
+    matches!(with_hints.as_slice(), [Expr::Identifier(hint)] if hint.value == ONLY_HINT)
+}
+
+fn precedes_table(tokens: &[TokenWithSpan], at: usize) -> bool {
+    use Keyword::{FROM, INTO, JOIN, UPDATE, USING};
+    match tokens[at].token {
+        Token::Comma | Token::LParen => tokens[..at].iter().any(|word| keyword(word) == FROM),
+        _ => matches!(keyword(&tokens[at]), FROM | INTO | JOIN | UPDATE | USING),
+    }
+}
+
+/// Turns `ONLY t alias` and `ONLY (t) alias` into `t alias WITH (hint)`.
+fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
+    let mut rest = tokens[only + 1..].to_vec();
+    if is(&rest, 0, &Token::LParen)
+        && let Some(close) = [2, 4].into_iter().find(|at| is(&rest, *at, &Token::RParen))
+    {
+        rest.remove(close);
+        rest.remove(0);
+    }
+    let dialect = Postgres::for_tokens(rest.len());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(rest.clone());
+    if !matches!(parser.parse_table_factor(), Ok(TableFactor::Table { args: None, .. })) {
+        return;
+    }
+    let (end, span) = (parser.index().min(rest.len()), tokens[only].span);
+    let hint = [Token::make_keyword("WITH"), Token::LParen, Token::make_word(ONLY_HINT, Some('"')), Token::RParen];
+    rest.splice(end..end, hint.map(|token| TokenWithSpan::new(token, span)));
+    tokens.splice(only.., rest);
+}
+
+/// Sorts the options of a sequence, up to the closing parenthesis.
+fn sort_options(tokens: &mut [TokenWithSpan]) {
+    let end = tokens.iter().position(|token| token.token == Token::RParen).unwrap_or(0);
+    let rank = |token: &TokenWithSpan| SEQUENCE_OPTIONS.iter().position(|option| *option == keyword(token));
+    let goes_on = |last: &TokenWithSpan, next: &TokenWithSpan| {
+        keyword(last) == Keyword::NO || keyword(next) != Keyword::NO && rank(next).is_none()
+    };
+    let mut options: Vec<Vec<TokenWithSpan>> = tokens[..end].chunk_by(goes_on).map(<[TokenWithSpan]>::to_vec).collect();
+    options.sort_by_key(|option| option.iter().find_map(rank));
+    tokens[..end].clone_from_slice(&options.concat());
+}
+
+/// Turns each part of `ON CONFLICT (part, ...) WHERE condition` into a name with its text, since sqlparser reads only
+/// names there. The condition becomes the last name.
+fn quote_conflict_target(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let Some(end) = (open..tokens.len()).find(|at| keyword(&tokens[*at]) == Keyword::DO) else { return };
+    let behind = (open..end).find(|at| keyword(&tokens[*at]) == Keyword::WHERE).unwrap_or(end);
+    if !is(tokens, behind - 1, &Token::RParen) {
+        return;
+    }
+    let mut depth = 0;
+    let parts = tokens[open + 1..behind - 1].split(|token| {
+        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        depth == 0 && token.token == Token::Comma
+    });
+    let mut names: Vec<Token> = parts.map(|part| quoted(part, '"')).collect();
+    names.extend((behind < end).then(|| quoted(&tokens[behind + 1..end], CONDITION_QUOTE)));
+    let list = names.into_iter().flat_map(|name| [Token::Comma, name]).skip(1).chain([Token::RParen]);
+    let span = tokens[open].span;
+    tokens.splice(open + 1..end, list.map(|token| TokenWithSpan::new(token, span)));
+}
+
+fn quoted(tokens: &[TokenWithSpan], quote: char) -> Token {
+    let text = |token: &TokenWithSpan| match &token.token {
+        Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => {
+            format!("'{}'", text.replace('\'', "''"))
+        }
+        Token::Word(word) if word.quote_style.is_some() => format!("\"{}\"", word.value.replace('"', "\"\"")),
+        other => other.to_string(),
+    };
+    Token::make_word(&tokens.iter().map(text).collect::<Vec<_>>().join(" "), Some(quote))
+}
+
+fn keyword(token: &TokenWithSpan) -> Keyword {
+    match &token.token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+fn is(tokens: &[TokenWithSpan], at: usize, wanted: &Token) -> bool {
+    tokens.get(at).is_some_and(|token| token.token == *wanted)
+}

@@ -1,0 +1,589 @@
+//! The statements that a session can execute. Queries and expressions are stored as sqlparser's trees, since they are
+//! planned later. Everything else is parsed completely.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use datafusion::sql::sqlparser::ast;
+use meridian_pgtypes::copy::CopyOptions;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::constraint::Generated;
+use meridian_proto::object::Sequence;
+use meridian_proto::schema::Column;
+use meridian_proto::table_lock::LockMode;
+use meridian_proto::{ColumnId, SqlType};
+
+use crate::fingerprint::Fingerprint;
+use crate::name::Name;
+use crate::routines::statement::CodeStatement;
+use crate::statements::alter_table::TableChange;
+use crate::statements::constraints::ConstraintSpec;
+use crate::statements::continuous::ContinuousStatement;
+use crate::statements::insert_values::Values;
+use crate::statements::locking::LockingQuery;
+use crate::statements::returning::Returning;
+use crate::statements::roles::{RoleSpec, RoleStatement};
+use crate::statements::sequences::SequenceChange;
+use crate::statements::update_delete::Change;
+use crate::statements::writes::{Merge, Steps};
+
+/// One statement of a client.
+#[derive(Clone, Debug)]
+pub enum Statement {
+    /// SELECT, VALUES, TABLE, WITH.
+    Query(Query),
+    /// SELECT ... FOR UPDATE, FOR SHARE
+    LockingQuery(Arc<LockingQuery>),
+    Insert(Arc<Insert>),
+    /// UPDATE, DELETE.
+    Change(Arc<Change>),
+    Merge(Arc<Merge>),
+    /// A statement with parts that write or lock rows, such as `WITH gone AS (DELETE ...)`.
+    Steps(Arc<Steps>),
+    Truncate {
+        names: Vec<Name>,
+        /// The names that follow ONLY.
+        only: Vec<Name>,
+        cascade: bool,
+        /// RESTART IDENTITY
+        restarts: bool,
+    },
+    CopyFrom(Arc<CopyFrom>),
+    CopyTo(Arc<CopyTo>),
+    CreateTable(Arc<CreateTable>),
+    CreateTableAs(Arc<CreateTableAs>),
+    DropTable {
+        names: Vec<Name>,
+        if_exists: bool,
+        /// Whether foreign keys that refer to the tables are dropped, too.
+        cascade: bool,
+    },
+    CreateHypertable(Arc<HypertableCall>),
+    ChangeSpace(Arc<SpaceCall>),
+    ComputedCall(Arc<ComputedCall>),
+    Continuous(Arc<ContinuousStatement>),
+    /// `SET (timescaledb.compress ...)`.
+    AlterCompression(Arc<AlterCompression>),
+    /// Every other ALTER TABLE, and CREATE INDEX.
+    AlterTable(Arc<TableChange>),
+    CreateObject(Arc<CreateObject>),
+    DropObjects(Arc<DropObjects>),
+    AlterObject(Arc<AlterObject>),
+    /// COMMENT ON. An empty text removes the comment.
+    Comment {
+        on: Commented,
+        text: String,
+    },
+    /// Roles, owners and privileges.
+    Role(Arc<RoleStatement>),
+    /// CALL of a procedure, as the query that calls it as a function.
+    Call(Arc<ast::Query>),
+    /// DO, CALL of a user's procedure, and definitions of routines and triggers.
+    Code(Arc<CodeStatement>),
+    Begin {
+        modes: TransactionModes,
+        /// Whether the statement was written as START TRANSACTION. The command tag repeats that.
+        start: bool,
+    },
+    Commit {
+        chain: bool,
+    },
+    Rollback {
+        chain: bool,
+    },
+    Savepoint {
+        name: String,
+    },
+    RollbackTo {
+        name: String,
+    },
+    Release {
+        name: String,
+    },
+    /// SET TRANSACTION SNAPSHOT
+    ImportSnapshot {
+        id: String,
+    },
+    SetTransaction {
+        modes: TransactionModes,
+        session: bool,
+    },
+    Set {
+        name: String,
+        value: SetValue,
+        local: bool,
+    },
+    Show {
+        name: String,
+    },
+    ShowAll,
+    /// VACUUM or ANALYZE, with a query for each table that it names.
+    Vacuum {
+        tag: &'static str,
+        queries: Vec<String>,
+    },
+    /// Resets one parameter, or all for `None`.
+    Reset {
+        name: Option<String>,
+    },
+    DiscardAll,
+    DiscardTemporary,
+    /// A statement that is answered with its tag and has no effect: what it would end or change does not exist here.
+    Nothing {
+        tag: &'static str,
+    },
+    /// SET CONSTRAINTS; without names, ALL.
+    SetConstraints {
+        names: Vec<Name>,
+        defers: bool,
+    },
+    LockTables(LockTables),
+    CreateExtension {
+        name: String,
+    },
+    Declare(Arc<Declare>),
+    Fetch {
+        name: String,
+        direction: Direction,
+        /// Whether the statement is MOVE, which counts the rows instead of sending them.
+        moves: bool,
+    },
+    /// Closes one cursor, or all for `None`.
+    CloseCursor {
+        name: Option<String>,
+    },
+    Prepare {
+        name: String,
+        types: Vec<SqlType>,
+        statement: Box<Statement>,
+    },
+    Execute {
+        name: String,
+        arguments: Vec<ast::Expr>,
+    },
+    /// Removes one prepared statement, or all for `None`.
+    Deallocate {
+        name: Option<String>,
+    },
+    Explain {
+        options: ExplainOptions,
+        statement: Box<Statement>,
+    },
+    /// A statement that was parsed, but fails with this error when it is executed.
+    Refused(SqlError),
+}
+
+#[derive(Clone, Debug)]
+pub struct LockTables {
+    pub names: Vec<Name>,
+    pub mode: LockMode,
+    /// False for NOWAIT.
+    pub waits: bool,
+}
+
+/// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan
+/// never needs it.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// The text, split into shape and constants. `None` if the text has no shape; such a query is planned each time.
+    fingerprint: Option<Arc<Fingerprint>>,
+    pub tree: Arc<OnceLock<Arc<ast::Query>>>,
+}
+
+impl Query {
+    /// `text` must be the text of this query alone.
+    pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
+        Self { fingerprint: Fingerprint::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
+    }
+
+    /// A query that has no text of its own.
+    pub fn of_tree(tree: Arc<ast::Query>) -> Self {
+        Self { fingerprint: None, tree: Arc::new(OnceLock::from(tree)) }
+    }
+
+    /// A query whose text was not parsed. A query of the same shape must have been parsed before, which proves the
+    /// syntax valid.
+    pub fn unread(fingerprint: Fingerprint) -> Self {
+        Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
+    }
+
+    /// The syntax tree, if the text was parsed already.
+    pub fn parsed(&self) -> Option<&Arc<ast::Query>> {
+        self.tree.get()
+    }
+
+    pub fn fingerprint(&self) -> Option<&Arc<Fingerprint>> {
+        self.fingerprint.as_ref()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Insert {
+    pub table: Name,
+    /// Columns in the order of the values; empty for all columns in table order.
+    pub columns: Vec<String>,
+    pub source: InsertSource,
+    pub conflict: Option<OnConflict>,
+    pub returning: Option<Returning>,
+    /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
+    pub overrides: bool,
+}
+
+/// The action for rows whose key exists already.
+#[derive(Clone, Debug)]
+pub struct OnConflict {
+    pub target: ConflictTarget,
+    /// The new values; `None` for DO NOTHING.
+    pub update: Option<ConflictUpdate>,
+    /// Name that the statement uses for the table.
+    pub shown: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConflictTarget {
+    /// A conflict with any key of the table.
+    Any,
+    /// SQL texts of a key's columns and expressions, and of the WHERE that admits partial keys.
+    Parts(Vec<String>, Option<String>),
+    Constraint(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct ConflictUpdate {
+    pub with: Option<ast::With>,
+    pub values: Vec<(String, ast::Expr)>,
+    pub condition: Option<ast::Expr>,
+}
+
+#[derive(Clone, Debug)]
+pub enum InsertSource {
+    /// VALUES, or DEFAULT VALUES as one row without cells.
+    Values(Values),
+    Query(Arc<ast::Query>),
+}
+
+#[derive(Clone, Debug)]
+pub struct CopyFrom {
+    pub table: Name,
+    pub columns: Vec<String>,
+    pub options: CopyOptions,
+    /// The condition of WHERE. Rows for which it is not true are skipped.
+    pub condition: Option<Arc<ast::Expr>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct CopyTo {
+    pub query: Arc<ast::Query>,
+    pub options: CopyOptions,
+}
+
+/// CREATE TABLE AS and SELECT INTO.
+#[derive(Clone, Debug)]
+pub struct CreateTableAs {
+    pub table: Name,
+    /// Names of the columns; empty for those of the query.
+    pub columns: Vec<String>,
+    pub query: Arc<ast::Query>,
+    pub has_rows: bool,
+    pub on_commit: OnCommit,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct CreateTable {
+    pub table: Name,
+    pub columns: Vec<Column>,
+    pub constraints: Vec<ConstraintSpec>,
+    /// Sequences of the columns, with the ids that the columns will get.
+    pub sequences: Vec<(ColumnId, Sequence)>,
+    pub generated: Vec<Generated>,
+    /// Names of the types that are not built in, by the position of their column.
+    pub user_types: Vec<(usize, Name)>,
+    /// The table whose columns come first.
+    pub like: Option<Like>,
+    /// The WITH options of a hypertable; empty for a plain table.
+    pub options: BTreeMap<String, String>,
+    pub on_commit: OnCommit,
+    pub if_not_exists: bool,
+}
+
+/// What each commit does to a temporary table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    #[default]
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
+
+/// `LIKE table INCLUDING ...`
+#[derive(Clone, Debug)]
+pub struct Like {
+    pub table: Name,
+    /// Options such as `defaults` or `all` in their order, each with whether it is included.
+    pub options: Vec<(String, bool)>,
+}
+
+impl Like {
+    pub fn includes(&self, what: &str) -> bool {
+        self.options.iter().rev().find(|(option, _)| option == what || option == "all").is_some_and(|(_, is_on)| *is_on)
+    }
+}
+
+/// ALTER VIEW, SEQUENCE, TYPE or INDEX.
+#[derive(Clone, Debug)]
+pub struct AlterObject {
+    pub kind: Dropped,
+    pub name: Name,
+    pub if_exists: bool,
+    pub change: ObjectChange,
+}
+
+#[derive(Clone, Debug)]
+pub enum ObjectChange {
+    Rename(String),
+    Own(RoleSpec),
+    Sequence(SequenceChange),
+    AddLabel {
+        label: String,
+        if_not_exists: bool,
+        /// The neighbour, and whether the new label comes after it.
+        beside: Option<(String, bool)>,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub enum Commented {
+    Table(Name),
+    Object(Dropped, Name),
+    Column(Name, String),
+    Constraint(Name, String),
+}
+
+/// CREATE VIEW, SEQUENCE or SCHEMA.
+#[derive(Clone, Debug)]
+pub struct CreateObject {
+    pub name: Name,
+    pub kind: NewObject,
+    pub replaces: bool,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum NewObject {
+    /// A view. `columns` is empty if the names are those of the query.
+    View {
+        query: String,
+        columns: Vec<String>,
+    },
+    Sequence {
+        sequence: Sequence,
+        owner: Option<(Name, String)>,
+    },
+    Schema {
+        owner: Option<RoleSpec>,
+    },
+    Enum(Vec<String>),
+}
+
+/// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
+#[derive(Clone, Debug)]
+pub struct DropObjects {
+    pub kind: Dropped,
+    pub names: Vec<Name>,
+    pub if_exists: bool,
+    pub cascade: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dropped {
+    View,
+    Sequence,
+    Schema,
+    Index,
+    Type,
+    Function,
+    Trigger,
+}
+
+impl Dropped {
+    /// The word for this kind of object in statements and messages.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::View => "view",
+            Self::Sequence => "sequence",
+            Self::Schema => "schema",
+            Self::Index => "index",
+            Self::Type => "type",
+            Self::Function => "function",
+            Self::Trigger => "trigger",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type].into_iter().find(|kind| kind.word() == word)
+    }
+}
+
+/// `ALTER TABLE ... SET (timescaledb.compress ...)`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlterCompression {
+    pub table: Name,
+    pub if_exists: bool,
+    pub options: CompressionOptions,
+}
+
+/// Options of compression, as written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CompressionOptions {
+    pub compress: bool,
+    pub segment_by: Option<String>,
+    pub order_by: Option<String>,
+}
+
+/// A call of `create_hypertable` or `create_distributed_hypertable`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HypertableCall {
+    /// Name of the function, which is also the name of the result's column.
+    pub function: &'static str,
+    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
+    pub as_table: bool,
+    /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
+    pub generalized: bool,
+    pub table: Name,
+    pub time_column: String,
+    /// Columns for partitioning by hash, each with its number of partitions if that was given.
+    pub space: Vec<(String, Option<u32>)>,
+    pub interval: Option<ChunkInterval>,
+    pub replication_factor: Option<i64>,
+    pub data_nodes: Vec<String>,
+    pub if_not_exists: bool,
+    pub migrate_data: bool,
+    pub create_default_indexes: bool,
+}
+
+/// A [`HypertableCall`] or a [`SpaceCall`] with computed arguments, or with a choice of result columns.
+#[derive(Clone, Debug)]
+pub struct ComputedCall {
+    pub function: &'static str,
+    pub as_table: bool,
+    pub generalized: bool,
+    /// Result columns; empty for all.
+    pub selected: Vec<String>,
+    pub arguments: Vec<ast::FunctionArg>,
+    /// Query for the computed arguments, as texts. The call is made once for each row.
+    pub query: Option<String>,
+    /// Whether the query has FROM, and so may have several rows.
+    pub is_repeated: bool,
+    /// The value that WHERE demands of the column `created`.
+    pub created: Option<bool>,
+}
+
+/// A call of `add_dimension` or `set_number_partitions`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpaceCall {
+    pub function: &'static str,
+    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
+    pub as_table: bool,
+    /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
+    pub generalized: bool,
+    pub table: Name,
+    /// Column of the new dimension; `None` for `set_number_partitions`.
+    pub added: Option<String>,
+    /// Dimension that gets another number of partitions; `None` for the only one.
+    pub dimension: Option<String>,
+    pub partitioning: Partitioning,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Partitioning {
+    /// Number of partitions.
+    Hash(u32),
+    Range(ChunkInterval),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChunkInterval {
+    /// An INTERVAL, in microseconds.
+    Us(i64),
+    /// An integer: microseconds for a timestamp dimension, the column's own units for an integer dimension.
+    Integer(i64),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionModes {
+    pub isolation: Option<Isolation>,
+    pub read_only: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    ReadUncommitted,
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    /// The name that `SHOW transaction_isolation` prints.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadUncommitted => "read uncommitted",
+            Self::ReadCommitted => "read committed",
+            Self::RepeatableRead => "repeatable read",
+            Self::Serializable => "serializable",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::ReadUncommitted, Self::ReadCommitted, Self::RepeatableRead, Self::Serializable]
+            .into_iter()
+            .find(|level| level.name().eq_ignore_ascii_case(name.trim()))
+    }
+
+    /// Whether all statements of a transaction read its first snapshot.
+    #[must_use]
+    pub fn keeps_snapshot(self) -> bool {
+        matches!(self, Self::RepeatableRead | Self::Serializable)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SetValue {
+    Default,
+    Value(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct Declare {
+    pub name: String,
+    /// Whether the cursor can move backwards.
+    pub scrolls: bool,
+    /// Whether the cursor outlives its transaction.
+    pub holds: bool,
+    pub query: Query,
+}
+
+/// The movement of a cursor, which determines the rows that it returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// Moves by that number of rows, and returns all of them. Negative numbers move backwards.
+    Forward(i64),
+    /// Moves to the row with that number, and returns it. Negative numbers count from the end.
+    Absolute(i64),
+    /// Moves to the row at that distance, and returns it.
+    Relative(i64),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExplainOptions {
+    pub analyze: bool,
+    pub verbose: bool,
+    pub json: bool,
+    pub costs: bool,
+}

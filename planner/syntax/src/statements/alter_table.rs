@@ -1,0 +1,249 @@
+//! Parses ALTER TABLE and CREATE INDEX to actions on one table.
+
+use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::SqlType;
+use meridian_proto::constraint::{GeneratedKind, Key};
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::Sequence;
+use meridian_proto::schema::Column;
+
+use super::columns::{bare_text, new_column, stored_type, user_type};
+use super::constraints;
+use super::constraints::{ConstraintSpec, SpecKind, plain_column};
+use super::roles::RoleSpec;
+use super::sequences::{SequenceChange, sequence_change};
+use crate::name::{Name, identifier, object_name};
+use crate::tokens::Cursor;
+use crate::types::modifier;
+
+#[derive(Clone, Debug)]
+pub struct TableChange {
+    pub table: Name,
+    pub if_exists: bool,
+    pub actions: Vec<TableAction>,
+    /// Command tag that the client gets when the change is done.
+    pub tag: &'static str,
+}
+
+#[derive(Clone, Debug)]
+pub enum TableAction {
+    AddColumn(Box<NewColumn>),
+    DropColumn {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    RenameColumn {
+        from: String,
+        to: String,
+    },
+    RenameTable {
+        to: String,
+    },
+    RenameConstraint {
+        from: String,
+        to: String,
+    },
+    SetNotNull {
+        column: String,
+        not_null: bool,
+    },
+    SetDefault {
+        column: String,
+        default: Option<String>,
+    },
+    SetType(NewType),
+    SetSchema {
+        to: String,
+    },
+    /// ADD GENERATED ... AS IDENTITY
+    AddIdentity {
+        column: String,
+        is_always: bool,
+        sequence: SequenceChange,
+    },
+    AlterIdentity {
+        column: String,
+        change: IdentityChange,
+    },
+    AddConstraint(ConstraintSpec),
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    Own {
+        owner: RoleSpec,
+    },
+    /// With `if_not_exists`, an existing index of that name is kept.
+    AddIndex {
+        spec: ConstraintSpec,
+        if_not_exists: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub enum IdentityChange {
+    Drop { if_exists: bool },
+    SetAlways(bool),
+    Restart(SequenceChange),
+}
+
+#[derive(Clone, Debug)]
+pub struct NewType {
+    pub column: String,
+    pub sql_type: SqlType,
+    pub modifier: Option<Modifier>,
+    pub user_type: Option<Name>,
+    pub using: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    pub column: Column,
+    pub constraints: Vec<ConstraintSpec>,
+    pub sequence: Option<Sequence>,
+    pub generated: Option<GeneratedKind>,
+    /// Name of the type, unless it is built in.
+    pub user_type: Option<Name>,
+    pub if_not_exists: bool,
+}
+
+pub(crate) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlError> {
+    let mut actions = Vec::new();
+    for operation in alter.operations {
+        actions.extend(action(operation)?);
+    }
+    Ok(TableChange { table: object_name(&alter.name)?, if_exists: alter.if_exists, actions, tag: "ALTER TABLE" })
+}
+
+/// Reads the only action of an ALTER TABLE, if it is one that sqlparser does not know in all its forms.
+pub(crate) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, SqlError> {
+    if cursor.eat_words(&["set", "schema"]) {
+        return Ok(Some(TableAction::SetSchema { to: cursor.identifier()? }));
+    }
+    let words = 1 + usize::from(cursor.is_word_at(1, "column"));
+    let follows = |form: &[&str]| form.iter().zip(words + 1..).all(|(word, at)| cursor.is_word_at(at, word));
+    let forms: [&[&str]; 4] = [&["add", "generated"], &["set", "generated"], &["drop", "identity"], &["restart"]];
+    if !(cursor.is_word("alter") && forms.into_iter().any(follows)) {
+        return Ok(None);
+    }
+    cursor.skip(words);
+    let column = cursor.identifier()?;
+    if !cursor.eat_words(&["add", "generated"]) {
+        return Ok(Some(TableAction::AlterIdentity { column, change: identity_change(cursor)? }));
+    }
+    let is_always = cursor.eat_word("always");
+    if !((is_always || cursor.eat_words(&["by", "default"])) && cursor.eat_words(&["as", "identity"])) {
+        return Err(cursor.error());
+    }
+    let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let sequence = sequence_change(&mut Cursor::new(cursor.text, options))?;
+    Ok(Some(TableAction::AddIdentity { column, is_always, sequence }))
+}
+
+fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
+    Ok(if cursor.eat_words(&["drop", "identity"]) {
+        IdentityChange::Drop { if_exists: cursor.eat_words(&["if", "exists"]) }
+    } else if cursor.eat_words(&["set", "generated", "always"]) {
+        IdentityChange::SetAlways(true)
+    } else if cursor.eat_words(&["set", "generated", "by", "default"]) {
+        IdentityChange::SetAlways(false)
+    } else {
+        IdentityChange::Restart(sequence_change(cursor)?)
+    })
+}
+
+fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
+    Ok(match operation {
+        AlterTableOperation::AddColumn { column_def, if_not_exists, .. } => {
+            let mut column = new_column(&column_def)?;
+            column.if_not_exists = if_not_exists;
+            vec![TableAction::AddColumn(Box::new(column))]
+        }
+        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
+            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
+            column_names
+                .iter()
+                .map(|name| TableAction::DropColumn { name: identifier(name), if_exists, cascade })
+                .collect()
+        }
+        AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
+            vec![TableAction::RenameColumn { from: identifier(&old_column_name), to: identifier(&new_column_name) }]
+        }
+        AlterTableOperation::RenameTable { table_name } => {
+            let (ast::RenameTableNameKind::To(name) | ast::RenameTableNameKind::As(name)) = table_name;
+            vec![TableAction::RenameTable { to: object_name(&name)?.name }]
+        }
+        AlterTableOperation::RenameConstraint { old_name, new_name } => {
+            vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]
+        }
+        AlterTableOperation::AlterColumn { column_name, op } => vec![column_action(identifier(&column_name), op)?],
+        AlterTableOperation::AddConstraint { constraint, .. } => {
+            vec![TableAction::AddConstraint(constraints::of_table(&constraint)?)]
+        }
+        AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
+            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
+            vec![TableAction::DropConstraint { name: identifier(&name), if_exists, cascade }]
+        }
+
+        AlterTableOperation::OwnerTo { new_owner } => vec![TableAction::Own {
+            owner: match new_owner {
+                ast::Owner::Ident(name) => RoleSpec::Name(identifier(&name)),
+                ast::Owner::CurrentRole | ast::Owner::CurrentUser => RoleSpec::Current,
+                ast::Owner::SessionUser => RoleSpec::Session,
+            },
+        }],
+        // Every constraint is valid.
+        AlterTableOperation::ValidateConstraint { .. } => vec![],
+        other => return Err(SqlError::unsupported(format!("ALTER TABLE ... {other} is not supported"))),
+    })
+}
+
+fn column_action(column: String, operation: AlterColumnOperation) -> Result<TableAction, SqlError> {
+    Ok(match operation {
+        AlterColumnOperation::SetNotNull => TableAction::SetNotNull { column, not_null: true },
+        AlterColumnOperation::DropNotNull => TableAction::SetNotNull { column, not_null: false },
+        AlterColumnOperation::SetDefault { value } => {
+            TableAction::SetDefault { column, default: Some(value.to_string()) }
+        }
+        AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
+        AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType(NewType {
+            column,
+            sql_type: stored_type(&data_type)?,
+            modifier: modifier(&data_type)?,
+            user_type: user_type(&data_type),
+            using: using.map(|using| using.to_string()),
+        }),
+        AlterColumnOperation::AddGenerated { .. } => {
+            return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED among other actions is not supported"));
+        }
+    })
+}
+
+/// Parses CREATE INDEX. An index that is not unique is only listed in the catalog. It never speeds up a query, since
+/// chunks are sorted by space key and time.
+pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
+    let name = create.name.as_ref().map(object_name).transpose()?.map(|name| name.name);
+    let columns: Vec<String> = create.columns.iter().filter_map(plain_column).collect();
+    let kind = if create.unique {
+        let parts = create.columns.iter().filter(|_| columns.len() < create.columns.len());
+        SpecKind::Key(Key {
+            is_primary: false,
+            nulls_equal: create.nulls_distinct == Some(false),
+            is_index: true,
+            parts: parts.map(|part| part.column.expr.to_string()).collect(),
+            condition: create.predicate.as_ref().map(bare_text),
+        })
+    } else {
+        let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
+        let columns: Vec<String> = create.columns.iter().map(ToString::to_string).collect();
+        let condition = create.predicate.as_ref().map_or_else(String::new, |of| format!(" WHERE ({of})"));
+        SpecKind::Index(format!("{method} ({}){condition}", columns.join(", ")))
+    };
+    let spec = ConstraintSpec { name, columns, kind };
+    let actions = vec![TableAction::AddIndex { spec, if_not_exists: create.if_not_exists }];
+    Ok(TableChange { table: object_name(&create.table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
+}

@@ -1,0 +1,262 @@
+//! PRIMARY KEY, UNIQUE, CHECK and REFERENCES, as written for columns and tables.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{self, ColumnOption, TableConstraint};
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::constraint::{Key, ReferenceAction, Timing};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+
+use super::columns::bare_text;
+use crate::name::{Name, identifier, object_name};
+use crate::statement::Statement;
+use crate::tokens::{Cursor, offset_of, slice, tokenize};
+use crate::trees::parse_expression;
+use crate::walk::{visit_expressions, visit_expressions_mut};
+
+/// A constraint as written in a statement, with columns and tables by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConstraintSpec {
+    /// Name of the constraint; `None` derives it from the table and its columns.
+    pub name: Option<String>,
+    pub columns: Vec<String>,
+    pub kind: SpecKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SpecKind {
+    Key(Key),
+    /// SQL text of the condition.
+    Check(String),
+    Foreign {
+        table: Name,
+        /// Referenced columns; empty for the other table's primary key.
+        columns: Vec<String>,
+        on_delete: ReferenceAction,
+        on_update: ReferenceAction,
+        timing: Timing,
+    },
+    /// An index that does not enforce uniqueness.
+    Index(String),
+}
+
+/// Names of all columns in an expression.
+pub fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let _: ControlFlow<()> = visit_expressions(expr, |expr| {
+        match expr {
+            ast::Expr::Identifier(name) => names.insert(identifier(name)),
+            ast::Expr::CompoundIdentifier(names_of) => {
+                names_of.last().is_some_and(|name| names.insert(identifier(name)))
+            }
+            _ => false,
+        };
+        ControlFlow::Continue(())
+    });
+    names
+}
+
+/// Whether the expressions or the condition of a key name a column.
+pub fn is_computed_from(key: &Key, column: &str) -> bool {
+    key.parts
+        .iter()
+        .chain(&key.condition)
+        .any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
+}
+
+/// An expression without the differences between spellings: parentheses, case, table names, and casts to text.
+pub fn normalized(text: &str) -> Result<ast::Expr, SqlError> {
+    let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::new(identifier(name)));
+    let mut expr = parse_expression(text)?;
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+        match expr {
+            ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, .. } => {
+                *expr = ast::Expr::clone(inner)
+            }
+            ast::Expr::Identifier(name) => *expr = column(name),
+            ast::Expr::CompoundIdentifier(names) => *expr = column(&names[names.len() - 1]),
+            ast::Expr::Function(call) => call.name = vec![ast::Ident::new(call.name.to_string().to_lowercase())].into(),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(expr)
+}
+
+/// The operands of the ANDs in a normalized condition.
+pub fn conjuncts(condition: ast::Expr) -> Vec<ast::Expr> {
+    match condition {
+        ast::Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
+            [conjuncts(*left), conjuncts(*right)].concat()
+        }
+        other => vec![other],
+    }
+}
+
+/// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` behind SET.
+pub(crate) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let (mut names, mut has_more) = (Vec::new(), !cursor.eat_word("all"));
+    while has_more {
+        let (schema, name) = cursor.qualified()?;
+        names.push(Name { schema, name });
+        has_more = cursor.eat(&Token::Comma);
+    }
+    let defers = cursor.eat_word("deferred");
+    if !defers {
+        cursor.expect_word("immediate")?;
+    }
+    cursor.expect_end()?;
+    Ok(Statement::SetConstraints { names, defers })
+}
+
+/// The text of an expression after a column was renamed.
+pub fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
+    let mut expr = parse_expression(text)?;
+    let rename = |name: &mut ast::Ident| {
+        if identifier(name) == from {
+            *name = ast::Ident::with_quote('"', to);
+        }
+    };
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+        match expr {
+            ast::Expr::Identifier(name) => rename(name),
+            ast::Expr::CompoundIdentifier(names) => names.last_mut().into_iter().for_each(rename),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(expr.to_string())
+}
+
+/// A text that is no expression, such as an index's list of columns, with another name for a column.
+pub fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
+    let (mut made, mut copied) = (String::new(), 0);
+    for token in tokenize(text)? {
+        let Token::Word(word) = &token.token else { continue };
+        let name = if word.quote_style.is_some() { word.value.clone() } else { word.value.to_lowercase() };
+        if name == from {
+            let start = offset_of(text, token.span.start);
+            made.push_str(&text[copied..start]);
+            made.push_str(&quote_identifier(to));
+            copied = start + slice(text, &token, &token).len();
+        }
+    }
+    made.push_str(&text[copied..]);
+    Ok(made)
+}
+
+/// What a column's option says; `None`: it is no constraint.
+pub(crate) fn of_column(column: &str, option: &ast::ColumnOptionDef) -> Result<Option<ConstraintSpec>, SqlError> {
+    let name = option.name.as_ref().map(identifier);
+    let columns = vec![column.to_owned()];
+    let kind = match &option.option {
+        ColumnOption::PrimaryKey(key) => {
+            check_characteristics(key.characteristics.as_ref())?;
+            SpecKind::Key(Key { is_primary: true, ..Key::default() })
+        }
+        ColumnOption::Unique(unique) => {
+            check_characteristics(unique.characteristics.as_ref())?;
+            SpecKind::Key(Key { nulls_equal: are_nulls_equal(unique), ..Key::default() })
+        }
+        ColumnOption::Check(check) => return Ok(Some(ConstraintSpec { name, columns, kind: condition(check) })),
+        ColumnOption::ForeignKey(foreign) => reference(foreign)?,
+        _ => return Ok(None),
+    };
+    Ok(Some(ConstraintSpec { name, columns, kind }))
+}
+
+pub(crate) fn of_table(constraint: &TableConstraint) -> Result<ConstraintSpec, SqlError> {
+    let named = |name: &Option<ast::Ident>| name.as_ref().map(identifier);
+    Ok(match constraint {
+        TableConstraint::PrimaryKey(key) => {
+            check_characteristics(key.characteristics.as_ref())?;
+            let kind = SpecKind::Key(Key { is_primary: true, ..Key::default() });
+            ConstraintSpec { name: named(&key.name), columns: plain_columns(&key.columns)?, kind }
+        }
+        TableConstraint::Unique(unique) => {
+            check_characteristics(unique.characteristics.as_ref())?;
+            let kind = SpecKind::Key(Key { nulls_equal: are_nulls_equal(unique), ..Key::default() });
+            ConstraintSpec { name: named(&unique.name), columns: plain_columns(&unique.columns)?, kind }
+        }
+        TableConstraint::Check(check) => {
+            ConstraintSpec { name: named(&check.name), columns: Vec::new(), kind: condition(check) }
+        }
+        TableConstraint::ForeignKey(foreign) => {
+            let columns = foreign.columns.iter().map(identifier).collect();
+            ConstraintSpec { name: named(&foreign.name), columns, kind: reference(foreign)? }
+        }
+        TableConstraint::Exclude(_) => return Err(SqlError::unsupported("EXCLUDE constraints are not supported")),
+        other => return Err(SqlError::unsupported(format!("constraint {other} is not supported"))),
+    })
+}
+
+fn condition(check: &ast::CheckConstraint) -> SpecKind {
+    SpecKind::Check(bare_text(&check.expr))
+}
+
+fn are_nulls_equal(unique: &ast::UniqueConstraint) -> bool {
+    unique.nulls_distinct == ast::NullsDistinctOption::NotDistinct
+}
+
+/// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are refused.
+fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
+    let column = |column: &ast::IndexColumn| {
+        let refused =
+            || SqlError::unsupported(format!("keys over the expression {} are not supported", column.column.expr));
+        plain_column(column).ok_or_else(refused)
+    };
+    columns.iter().map(column).collect()
+}
+
+pub(crate) fn plain_column(column: &ast::IndexColumn) -> Option<String> {
+    match &column.column.expr {
+        ast::Expr::Identifier(name) => Some(identifier(name)),
+        _ => None,
+    }
+}
+
+fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> {
+    let is_deferred =
+        foreign.characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
+    let is_deferrable = foreign.characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
+    if is_deferred && !is_deferrable {
+        return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
+    }
+    // For a single column, all kinds of MATCH mean the same.
+    if foreign.columns.len() > 1
+        && foreign.match_kind.as_ref().is_some_and(|kind| !matches!(kind, ast::ConstraintReferenceMatchKind::Simple))
+    {
+        return Err(SqlError::unsupported("MATCH FULL and MATCH PARTIAL are not supported"));
+    }
+    Ok(SpecKind::Foreign {
+        table: object_name(&foreign.foreign_table)?,
+        columns: foreign.referred_columns.iter().map(identifier).collect(),
+        on_delete: action(foreign.on_delete),
+        on_update: action(foreign.on_update),
+        timing: Timing { is_deferrable, is_deferred },
+    })
+}
+
+fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
+    match action {
+        None | Some(ast::ReferentialAction::NoAction) => ReferenceAction::NoAction,
+        Some(ast::ReferentialAction::Restrict) => ReferenceAction::Restrict,
+        Some(ast::ReferentialAction::Cascade) => ReferenceAction::Cascade,
+        Some(ast::ReferentialAction::SetNull) => ReferenceAction::SetNull,
+        Some(ast::ReferentialAction::SetDefault) => ReferenceAction::SetDefault,
+    }
+}
+
+/// Refuses INITIALLY DEFERRED, since a key is checked at the end of each statement.
+fn check_characteristics(of: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
+    match of {
+        Some(of) if of.initially == Some(ast::DeferrableInitial::Deferred) => {
+            Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,174 @@
+//! Parses the statements about continuous aggregates.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::TimeRange;
+
+use super::alter_table::TableAction;
+use super::compression_settings::{Definition, alter_table, boolean, compression_options, definitions};
+use super::create_table::{column_names, without_data};
+use super::definitions::qualified;
+use crate::name::Name;
+use crate::statement::{CompressionOptions, Statement};
+use crate::tokens::Cursor;
+use crate::trees::parse_query;
+
+#[derive(Clone, Debug)]
+pub enum ContinuousStatement {
+    Create(NewAggregate),
+    Alter {
+        name: Name,
+        if_exists: bool,
+        change: AggregateChange,
+    },
+    Drop {
+        names: Vec<Name>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    /// The work of `refresh_continuous_aggregate` or of a policy, with evaluated arguments.
+    Refresh(Refresh),
+}
+
+#[derive(Clone, Debug)]
+pub struct NewAggregate {
+    pub name: Name,
+    /// Names of the first columns.
+    pub columns: Vec<String>,
+    pub query: Arc<ast::Query>,
+    /// Name of an existing table for the rows.
+    pub materialization: Option<String>,
+    pub is_real_time: bool,
+    pub has_rows: bool,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum AggregateChange {
+    Options { is_real_time: Option<bool>, compression: Option<CompressionOptions> },
+    Actions(Vec<TableAction>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Refresh {
+    /// OID of the aggregate.
+    pub view: u32,
+    /// Whole buckets.
+    pub window: TimeRange,
+    /// Whether buckets are computed again even if their source has not changed.
+    pub is_forced: bool,
+}
+
+/// pg_dump writes an aggregate as CREATE VIEW, and quotes the names of its options.
+pub(crate) fn is_about_aggregate(cursor: &Cursor) -> bool {
+    let is_mark = |of: &TokenWithSpan| matches!(&of.token, Token::Word(word) if word.value == "timescaledb.continuous");
+    cursor.is_word_at(1, "materialized") || cursor.is_word_at(1, "view") && cursor.rest().iter().any(is_mark)
+}
+
+/// Reads CREATE, ALTER, DROP or REFRESH MATERIALIZED VIEW. `verb` is the first word.
+pub(crate) fn materialized_view(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    cursor.eat_word("materialized");
+    cursor.expect_word("view")?;
+    let statement = match verb {
+        "create" => ContinuousStatement::Create(create(cursor)?),
+        "alter" => alter(cursor)?,
+        "drop" => drop_views(cursor)?,
+        _ => {
+            return Err(SqlError::unsupported("REFRESH MATERIALIZED VIEW is not supported")
+                .with_hint("Use CALL refresh_continuous_aggregate(...), or a refresh policy."));
+        }
+    };
+    Ok(Statement::Continuous(statement.into()))
+}
+
+fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
+    let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
+    let name = qualified(cursor)?;
+    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let columns = column_names(&mut Cursor::new(cursor.text, list))?;
+    let mut options = if cursor.eat_word("with") { options(cursor)? } else { Vec::new() };
+    if take_flag(&mut options, "continuous")? != Some(true) {
+        return Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported")
+            .with_hint("Add WITH (timescaledb.continuous) to create a continuous aggregate."));
+    }
+    let is_real_time = take_flag(&mut options, "materialized_only")? == Some(false);
+    let materialization = take(&mut options, "materialization").and_then(|option| option.value);
+    // Segments need no indexes, and only final values are stored.
+    take_flag(&mut options, "create_group_indexes")?;
+    take_flag(&mut options, "finalized")?;
+    if !options.is_empty() {
+        compression_options(options, false)?;
+        return Err(SqlError::unsupported("cannot enable compression while creating a continuous aggregate")
+            .with_hint("Use ALTER MATERIALIZED VIEW to enable compression."));
+    }
+    if cursor.eat_word("tablespace") {
+        cursor.identifier()?;
+    }
+    cursor.expect_word("as")?;
+    let (tokens, has_rows) = without_data(cursor.rest());
+    let (query, has_rows) = (parse_query(cursor.text, tokens)?, has_rows && materialization.is_none());
+    Ok(NewAggregate { name, columns, query, materialization, is_real_time, has_rows, if_not_exists })
+}
+
+fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
+    let from_name = cursor.rest();
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let name = qualified(cursor)?;
+    let sets_options = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen) && cursor.eat_word("set");
+    let change = if sets_options { changed_options(cursor)? } else { actions(cursor.text, from_name)? };
+    Ok(ContinuousStatement::Alter { name, if_exists, change })
+}
+
+fn changed_options(cursor: &mut Cursor) -> Result<AggregateChange, SqlError> {
+    let mut options = options(cursor)?;
+    cursor.expect_end()?;
+    for fixed in ["continuous", "create_group_indexes", "finalized"] {
+        if take_flag(&mut options, fixed)?.is_some() {
+            return Err(SqlError::unsupported(format!("cannot alter {fixed} option for continuous aggregates")));
+        }
+    }
+    let is_real_time = take_flag(&mut options, "materialized_only")?.map(|only| !only);
+    let compression = (!options.is_empty()).then(|| compression_options(options, false)).transpose()?;
+    Ok(AggregateChange::Options { is_real_time, compression })
+}
+
+/// Reads the actions as those of ALTER TABLE, which have the same syntax.
+fn actions(text: &str, from_name: &[TokenWithSpan]) -> Result<AggregateChange, SqlError> {
+    let head = ["ALTER", "TABLE"].map(|word| TokenWithSpan::wrap(Token::make_keyword(word)));
+    match alter_table(&mut Cursor::new(text, &[&head[..], from_name].concat()))? {
+        Statement::AlterTable(change) => Ok(AggregateChange::Actions(change.actions.clone())),
+        _ => Err(SqlError::unsupported("this form of ALTER MATERIALIZED VIEW is not supported")),
+    }
+}
+
+fn drop_views(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let mut names = vec![qualified(cursor)?];
+    while cursor.eat(&Token::Comma) {
+        names.push(qualified(cursor)?);
+    }
+    let cascade = !cursor.eat_word("restrict") && cursor.eat_word("cascade");
+    cursor.expect_end()?;
+    Ok(ContinuousStatement::Drop { names, if_exists, cascade })
+}
+
+fn options(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+    cursor.expect(&Token::LParen)?;
+    definitions(cursor)
+}
+
+fn take_flag(options: &mut Vec<Definition>, name: &str) -> Result<Option<bool>, SqlError> {
+    take(options, name).map(|option| boolean(name, option.value.as_deref().unwrap_or("true"))).transpose()
+}
+
+fn take(options: &mut Vec<Definition>, name: &str) -> Option<Definition> {
+    let place = options.iter().position(|of| match of.namespace.as_deref() {
+        Some(namespace) => matches!(namespace, "timescaledb" | "tsdb") && of.name == name,
+        None => of.name.strip_prefix("timescaledb.") == Some(name),
+    });
+    place.map(|place| options.remove(place))
+}

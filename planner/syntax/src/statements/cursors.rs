@@ -1,0 +1,139 @@
+//! Reads DECLARE, FETCH, MOVE and CLOSE, the statements for SQL cursors.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::error::SqlError;
+
+use crate::parse::parse_query_statement;
+use crate::statement::{Declare, Direction, Query, Statement};
+use crate::tokens::Cursor;
+use crate::trees::parse_query;
+
+/// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
+const DUMP_CURSOR: &str = "_pg_dump_cursor";
+
+/// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`
+pub(crate) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let name = cursor.identifier()?;
+    let mut scrolls = false;
+    loop {
+        if cursor.eat_words(&["no", "scroll"]) || cursor.eat_word("insensitive") || cursor.eat_word("asensitive") {
+        } else if cursor.eat_word("scroll") {
+            scrolls = true;
+        } else if cursor.is_word("binary") {
+            return Err(SqlError::unsupported("DECLARE ... BINARY CURSOR is not supported")
+                .with_hint("Ask for binary values in the extended protocol."));
+        } else {
+            break;
+        }
+    }
+    cursor.expect_word("cursor")?;
+    let holds = cursor.eat_words(&["with", "hold"]);
+    let _ = !holds && cursor.eat_words(&["without", "hold"]);
+    cursor.expect_word("for")?;
+    if name == DUMP_CURSOR {
+        let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
+        let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
+        let query = Query::of_tree(parse_query(cursor.text, &tokens)?);
+        return Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()));
+    }
+    match parse_query_statement(cursor)? {
+        Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
+        Statement::Refused(error) => Err(error),
+        _ => Err(SqlError::unsupported("DECLARE CURSOR for this statement is not supported")),
+    }
+}
+
+/// `FETCH [direction] [FROM | IN] name`; MOVE has the same syntax.
+pub(crate) fn fetch(cursor: &mut Cursor, moves: bool) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let direction = direction(cursor)?;
+    let _ = cursor.eat_word("from") || cursor.eat_word("in");
+    let name = cursor.identifier()?;
+    cursor.expect_end()?;
+    Ok(Statement::Fetch { name, direction, moves })
+}
+
+fn direction(cursor: &mut Cursor) -> Result<Direction, SqlError> {
+    // A single word is the cursor's name, even if it is also the name of a direction.
+    if cursor.rest().len() == 1 {
+        return Ok(Direction::Forward(1));
+    }
+    let simple = [
+        ("next", Direction::Forward(1)),
+        ("prior", Direction::Forward(-1)),
+        ("first", Direction::Absolute(1)),
+        ("last", Direction::Absolute(-1)),
+        ("all", Direction::Forward(i64::MAX)),
+    ];
+    if let Some((_, direction)) = simple.into_iter().find(|(word, _)| cursor.eat_word(word)) {
+        return Ok(direction);
+    }
+    if cursor.eat_word("absolute") {
+        return count(cursor)?.map(Direction::Absolute).ok_or_else(|| cursor.error());
+    }
+    if cursor.eat_word("relative") {
+        return count(cursor)?.map(Direction::Relative).ok_or_else(|| cursor.error());
+    }
+    let sign = if cursor.eat_word("backward") { -1 } else { 1 };
+    let _ = sign == 1 && cursor.eat_word("forward");
+    if cursor.eat_word("all") {
+        return Ok(Direction::Forward(sign * i64::MAX));
+    }
+    Ok(Direction::Forward(count(cursor)?.unwrap_or(1).saturating_mul(sign)))
+}
+
+/// Reads a whole number with an optional sign; `None` if the next token is neither.
+fn count(cursor: &mut Cursor) -> Result<Option<i64>, SqlError> {
+    let is_negative = cursor.eat(&Token::Minus);
+    let _ = !is_negative && cursor.eat(&Token::Plus);
+    let Some(Token::Number(digits, _)) = cursor.peek() else {
+        return if is_negative { Err(cursor.error()) } else { Ok(None) };
+    };
+    let number: i64 = digits.parse().map_err(|_| cursor.error())?;
+    cursor.skip(1);
+    Ok(Some(if is_negative { -number } else { number }))
+}
+
+/// `CLOSE name`, `CLOSE ALL`.
+pub(crate) fn close(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let name = if cursor.eat_word("all") { None } else { Some(cursor.identifier()?) };
+    cursor.expect_end()?;
+    Ok(Statement::CloseCursor { name })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse::parse;
+
+    #[test]
+    fn directions_come_in_all_their_forms() {
+        let check = |sql: &str, wanted: Direction| match parse(sql).unwrap().remove(0) {
+            Statement::Fetch { name, direction, .. } => assert_eq!((name.as_str(), direction), ("c", wanted), "{sql}"),
+            other => panic!("{sql}: {other:?}"),
+        };
+        check("FETCH c", Direction::Forward(1));
+        check("FETCH FORWARD 3 FROM \"c\"", Direction::Forward(3));
+        check("FETCH 5 IN c", Direction::Forward(5));
+        check("FETCH BACKWARD FROM c", Direction::Forward(-1));
+        check("FETCH BACKWARD ALL FROM c", Direction::Forward(-i64::MAX));
+        check("FETCH ALL c", Direction::Forward(i64::MAX));
+        check("FETCH LAST FROM c", Direction::Absolute(-1));
+        check("FETCH ABSOLUTE -2 FROM c", Direction::Absolute(-2));
+        check("MOVE  -2 FROM c", Direction::Forward(-2));
+        check("MOVE RELATIVE 0 c", Direction::Relative(0));
+    }
+
+    #[test]
+    fn cursors_are_declared_with_their_options() {
+        let declared = |sql: &str| match parse(sql).unwrap().remove(0) {
+            Statement::Declare(declare) => (declare.name.clone(), declare.scrolls, declare.holds),
+            other => panic!("{sql}: {other:?}"),
+        };
+        assert_eq!(declared("DECLARE \"A b\" CURSOR WITHOUT HOLD FOR SELECT 1"), ("A b".to_owned(), false, false));
+        assert_eq!(declared("declare c scroll cursor with hold for select 1"), ("c".to_owned(), true, true));
+        assert_eq!(declared("DECLARE c NO SCROLL CURSOR FOR VALUES (1)"), ("c".to_owned(), false, false));
+    }
+}

@@ -1,0 +1,115 @@
+//! Parses CREATE TYPE, COMMENT, and ALTER of views, sequences, types and indexes.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
+
+use super::roles::RoleSpec;
+use super::sequences::sequence_change;
+use crate::name::Name;
+use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
+use crate::tokens::Cursor;
+
+/// `CREATE TYPE name AS ENUM ('label', ...)`
+pub(crate) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let name = qualified(cursor)?;
+    if !cursor.eat_words(&["as", "enum"]) {
+        return Err(SqlError::unsupported("CREATE TYPE is not supported for other types than ENUM"));
+    }
+    cursor.expect(&Token::LParen)?;
+    let mut labels = Vec::new();
+    while !cursor.eat(&Token::RParen) {
+        if !labels.is_empty() {
+            cursor.expect(&Token::Comma)?;
+        }
+        let label = label(cursor)?;
+        if labels.contains(&label) {
+            return Err(SqlError::new(UNIQUE_VIOLATION, format!("enum label \"{label}\" is given twice")));
+        }
+        labels.push(label);
+    }
+    cursor.expect_end()?;
+    Ok(Statement::CreateObject(
+        CreateObject { name, kind: NewObject::Enum(labels), replaces: false, if_not_exists: false }.into(),
+    ))
+}
+
+/// Whether an ALTER only changes the owner of its object.
+pub(crate) fn changes_owner(cursor: &Cursor) -> bool {
+    (3..8).any(|place| cursor.is_word_at(place, "owner") && cursor.is_word_at(place + 1, "to"))
+}
+
+pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let name = qualified(cursor)?;
+    let change = match kind {
+        _ if kind != Dropped::Schema && cursor.eat_words(&["rename", "to"]) => {
+            ObjectChange::Rename(cursor.identifier()?)
+        }
+        Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
+        Dropped::Type if cursor.eat_words(&["owner", "to"]) => ObjectChange::Own(RoleSpec::Name(cursor.identifier()?)),
+        Dropped::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
+        _ => {
+            return Err(SqlError::unsupported(format!(
+                "this form of ALTER {} is not supported",
+                kind.word().to_uppercase()
+            )));
+        }
+    };
+    cursor.expect_end()?;
+    Ok(Statement::AlterObject(AlterObject { kind, name, if_exists, change }.into()))
+}
+
+fn add_label(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+    let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
+    let new = label(cursor)?;
+    let is_after = cursor.eat_word("after");
+    let beside = if is_after || cursor.eat_word("before") { Some((label(cursor)?, is_after)) } else { None };
+    Ok(ObjectChange::AddLabel { label: new, if_not_exists, beside })
+}
+
+/// `COMMENT ON kind name IS {'text' | NULL}`
+pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    cursor.expect_word("on")?;
+    let _ = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
+    let on = match cursor.identifier()?.as_str() {
+        "table" => Commented::Table(qualified(cursor)?),
+        "column" => {
+            let unqualified = || SqlError::new(SYNTAX_ERROR, "column name must be qualified");
+            let (table, column) = super::sequences::owner_of(cursor).ok().flatten().ok_or_else(unqualified)?;
+            Commented::Column(table, column)
+        }
+        "constraint" => {
+            let name = cursor.identifier()?;
+            cursor.expect_word("on")?;
+            Commented::Constraint(qualified(cursor)?, name)
+        }
+        // pg_dump repeats the comment that the built-in extension has.
+        "extension" => return Ok(Statement::Nothing { tag: "COMMENT" }),
+        word => {
+            let unsupported = || SqlError::unsupported(format!("COMMENT ON {} is not supported", word.to_uppercase()));
+            Commented::Object(Dropped::parse(word).ok_or_else(unsupported)?, qualified(cursor)?)
+        }
+    };
+    cursor.expect_word("is")?;
+    let text = if cursor.eat_word("null") { String::new() } else { cursor.string().ok_or_else(|| cursor.error())? };
+    cursor.expect_end()?;
+    Ok(Statement::Comment { on, text })
+}
+
+pub(crate) fn qualified(cursor: &mut Cursor) -> Result<Name, SqlError> {
+    cursor.qualified().map(|(schema, name)| Name { schema, name })
+}
+
+fn label(cursor: &mut Cursor) -> Result<String, SqlError> {
+    /// PostgreSQL's limit for names.
+    const BYTES_MAX: usize = 63;
+    let label = cursor.string().ok_or_else(|| cursor.error())?;
+    if label.len() > BYTES_MAX {
+        return Err(SqlError::new(INVALID_NAME, format!("invalid enum label \"{label}\"")));
+    }
+    Ok(label)
+}

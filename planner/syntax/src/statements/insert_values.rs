@@ -1,0 +1,297 @@
+//! The rows of INSERT ... VALUES. Drivers send thousands of constants in one statement, so these are read straight from
+//! the text, without tokens and without a syntax tree.
+
+use std::ops::Range;
+
+use datafusion::sql::sqlparser::ast::{self, UnaryOperator, Value};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::checkpoint;
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+
+use super::update_delete::{has_query, is_default, parameter_number};
+use crate::trees::parse_expression;
+
+/// Longest name of a type in a cast that is read without the parser: `timestamp without time zone`.
+const CAST_BYTES_MAX: usize = 27;
+/// Number of cells between two checkpoints.
+const CHECKPOINT_CELLS: usize = 1024;
+
+#[derive(Clone, Debug, Default)]
+pub struct Values {
+    pub rows: usize,
+    pub width: usize,
+    /// Whether an expression reads tables.
+    pub has_query: bool,
+    /// Cells, row by row.
+    cells: Vec<Cell>,
+    /// Characters of all texts and numbers, without quotes.
+    text: String,
+    /// For each column, the type that all its constants and parameters are cast to.
+    casts: Vec<Option<SqlType>>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Cell {
+    Default,
+    Null,
+    Bool(bool),
+    Text(Range<u32>),
+    Number(Range<u32>),
+    /// A parameter, counted from 1.
+    Parameter(usize),
+    Expression(Box<ast::Expr>),
+}
+
+impl Values {
+    /// Takes over parsed rows.
+    pub(crate) fn try_new(rows: Vec<Vec<ast::Expr>>) -> Result<Self, SqlError> {
+        let width = rows.first().map_or(0, Vec::len);
+        if rows.iter().any(|row| row.len() != width) {
+            return Err(SqlError::new(SYNTAX_ERROR, "VALUES lists must all be the same length"));
+        }
+        let mut values = Self { rows: rows.len(), width, casts: vec![None; width], ..Self::default() };
+        for expr in rows.into_iter().flatten() {
+            let cell = values.constant(&expr).unwrap_or_else(|| {
+                values.has_query |= has_query(&expr);
+                Cell::Expression(Box::new(expr))
+            });
+            values.cells.push(cell);
+        }
+        Ok(values)
+    }
+
+    /// Reads rows of constants and parameters from the start of a text, and returns the text behind them. `None` for
+    /// anything else, which is left to the parser.
+    pub(crate) fn scan(text: &str) -> Option<(Self, &str)> {
+        u32::try_from(text.len()).ok()?;
+        let mut values = Self { text: String::with_capacity(text.len()), ..Self::default() };
+        let (mut rest, mut casts) = (text, Vec::new());
+        loop {
+            rest = values.scan_row(rest.trim_ascii_start().strip_prefix('(')?, &mut casts)?.trim_ascii_start();
+            (values.rows, values.width) = (values.rows + 1, casts.len());
+            if values.cells.len() != values.rows * values.width {
+                return None;
+            }
+            let Some(next) = rest.strip_prefix(',') else { break };
+            rest = next;
+        }
+        for cast in casts {
+            values.casts.push(match cast {
+                None | Some("") => None,
+                Some(name) => Some(SqlType::parse(name).filter(|of| !matches!(of, SqlType::Char(_)))?),
+            });
+        }
+        Some((values, rest))
+    }
+
+    /// Reads cells up to the closing parenthesis. `casts` has the cast of each column's first value that is not NULL.
+    fn scan_row<'a>(&mut self, mut rest: &'a str, casts: &mut Vec<Option<&'a str>>) -> Option<&'a str> {
+        for column in 0.. {
+            let (cell, behind) = self.scan_cell(rest.trim_ascii_start())?;
+            rest = behind.trim_ascii_start();
+            let mut cast = "";
+            if let Some(name) = rest.strip_prefix("::") {
+                (cast, rest) = name.split_at(
+                    name.bytes()
+                        .take(CAST_BYTES_MAX + 1)
+                        .position(|byte| matches!(byte, b',' | b')'))
+                        .filter(|end| *end > 0)?,
+                );
+            }
+            if self.rows == 0 {
+                casts.push(None);
+            }
+            let known = casts.get_mut(column)?;
+            let expected = if matches!(cell, Cell::Null | Cell::Default) { "" } else { *known.get_or_insert(cast) };
+            if cast != expected {
+                return None;
+            }
+            self.cells.push(cell);
+            if self.cells.len().is_multiple_of(CHECKPOINT_CELLS) {
+                checkpoint();
+            }
+            let Some(next) = rest.strip_prefix(',') else { break };
+            rest = next;
+        }
+        rest.strip_prefix(')')
+    }
+
+    fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(Cell, &'a str)> {
+        if let Some(inside) = text.strip_prefix('\'') {
+            return self.scan_text(inside);
+        }
+        let end = text.bytes().position(|byte| matches!(byte, b',' | b')' | b':') || byte.is_ascii_whitespace())?;
+        let (word, rest) = text.split_at(end);
+        let cell = match word.as_bytes() {
+            [b'$', b'1'..=b'9', ..] => Cell::Parameter(word[1..].parse::<u16>().ok()?.into()),
+            [b'-', digits @ ..] if is_number(digits) && !rest.trim_ascii_start().starts_with(':') => {
+                self.negative(&word[1..])
+            }
+            digits if is_number(digits) => Cell::Number(self.keep(word)),
+            _ if word.eq_ignore_ascii_case("null") => Cell::Null,
+            _ if word.eq_ignore_ascii_case("true") => Cell::Bool(true),
+            _ if word.eq_ignore_ascii_case("false") => Cell::Bool(false),
+            _ if word.eq_ignore_ascii_case("default") => Cell::Default,
+            _ => return None,
+        };
+        Some((cell, rest))
+    }
+
+    fn scan_text<'a>(&mut self, mut rest: &'a str) -> Option<(Cell, &'a str)> {
+        let start = self.text.len() as u32;
+        loop {
+            let quote = rest.bytes().position(|byte| byte == b'\'')?;
+            if rest.as_bytes().get(quote + 1) != Some(&b'\'') {
+                return Some((Cell::Text(start..self.keep(&rest[..quote]).end), &rest[quote + 1..]));
+            }
+            self.keep(&rest[..=quote]);
+            rest = &rest[quote + 2..];
+        }
+    }
+
+    fn constant(&mut self, expr: &ast::Expr) -> Option<Cell> {
+        Some(match expr {
+            ast::Expr::Value(value) => match &value.value {
+                Value::Null => Cell::Null,
+                Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Cell::Text(self.keep(text)),
+                Value::DollarQuotedString(text) => Cell::Text(self.keep(&text.value)),
+                Value::Number(number, _) if is_number(number.as_bytes()) => Cell::Number(self.keep(number)),
+                Value::Boolean(value) => Cell::Bool(*value),
+                _ => Cell::Parameter(parameter_number(expr)?),
+            },
+            ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
+                ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(number, _), .. })
+                    if is_number(number.as_bytes()) =>
+                {
+                    self.negative(number)
+                }
+                _ => return None,
+            },
+            _ => is_default(expr).then_some(Cell::Default)?,
+        })
+    }
+
+    fn negative(&mut self, digits: &str) -> Cell {
+        // A number literal is a numeric, which has no negative zero.
+        let is_zero = digits.bytes().all(|byte| matches!(byte, b'0' | b'.'));
+        Cell::Number(self.keep(if is_zero { "" } else { "-" }).start..self.keep(digits).end)
+    }
+
+    fn keep(&mut self, text: &str) -> Range<u32> {
+        let start = self.text.len() as u32;
+        self.text.push_str(text);
+        start..self.text.len() as u32
+    }
+
+    /// The rows of several executions, each of which has `parameters` parameters. No cell may be an expression.
+    pub fn repeated(&self, executions: usize, parameters: usize) -> Self {
+        let of_execution = |execution: usize| {
+            self.cells.iter().map(move |cell| match cell {
+                Cell::Parameter(number) => Cell::Parameter(number + execution * parameters),
+                other => other.clone(),
+            })
+        };
+        Self { rows: self.rows * executions, cells: (0..executions).flat_map(of_execution).collect(), ..self.clone() }
+    }
+
+    pub fn cell(&self, row: usize, column: usize) -> &Cell {
+        &self.cells[row * self.width + column]
+    }
+
+    pub fn text(&self, range: &Range<u32>) -> &str {
+        &self.text[range.start as usize..range.end as usize]
+    }
+
+    /// Whether a cell can be read as a value of the type without a plan.
+    pub fn is_plain(&self, row: usize, column: usize, wanted: &SqlType) -> bool {
+        let is_text = |of: &SqlType| matches!(of, SqlType::Text | SqlType::Varchar(_));
+        let keeps_type =
+            self.casts[column].as_ref().is_none_or(|cast| cast == wanted || is_text(cast) && is_text(wanted));
+        match (self.cell(row, column), wanted) {
+            (Cell::Null, _) => true,
+            (Cell::Text(_) | Cell::Parameter(_), _)
+            | (Cell::Bool(_), SqlType::Bool)
+            | (Cell::Number(_), SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_)) => keeps_type,
+            // A number such as `1.5` must be rounded by a cast.
+            (Cell::Number(number), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) => {
+                keeps_type && self.text(number).bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
+            }
+            _ => false,
+        }
+    }
+
+    /// A cell as an expression; `None` for DEFAULT.
+    pub fn expression(&self, row: usize, column: usize) -> Result<Option<ast::Expr>, SqlError> {
+        let value = ast::Expr::value(match self.cell(row, column) {
+            Cell::Default => return Ok(None),
+            Cell::Expression(expr) => return Ok(Some(ast::Expr::clone(expr))),
+            Cell::Null => Value::Null,
+            Cell::Bool(value) => Value::Boolean(*value),
+            Cell::Text(text) => Value::SingleQuotedString(self.text(text).to_owned()),
+            Cell::Number(number) => Value::Number(self.text(number).to_owned(), false),
+            Cell::Parameter(number) => Value::Placeholder(format!("${number}")),
+        });
+        let Some(sql_type) = &self.casts[column] else { return Ok(Some(value)) };
+        let mut cast = parse_expression(&format!("NULL::{sql_type}"))?;
+        if let ast::Expr::Cast { expr, .. } = &mut cast {
+            **expr = value;
+        }
+        Ok(Some(cast))
+    }
+}
+
+/// Whether the bytes are a number without a sign, such as `12`, `.5` or `1.5e-3`.
+fn is_number(bytes: &[u8]) -> bool {
+    fn behind_digits(bytes: &[u8]) -> &[u8] {
+        &bytes[bytes.iter().take_while(|byte| byte.is_ascii_digit()).count()..]
+    }
+    let rest = behind_digits(bytes);
+    let has_digit = matches!(bytes, [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..]);
+    has_digit
+        && match rest.strip_prefix(b".").map_or(rest, behind_digits) {
+            [] => true,
+            [b'e' | b'E', b'+' | b'-', digits @ ..] | [b'e' | b'E', digits @ ..] => {
+                !digits.is_empty() && behind_digits(digits).is_empty()
+            }
+            _ => false,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constants_are_read_as_the_parser_reads_them() {
+        let (values, rest) =
+            Values::scan(" ('it''s)', -1.5e-3 ,NULL,$2::int),\n('', -0, true, $3::int) RETURNING a").unwrap();
+        let shown = |at: usize| values.expression(at / 4, at % 4).unwrap().unwrap().to_string();
+        let expected = ["'it''s)'", "-1.5e-3", "NULL", "$2::INTEGER", "''", "0", "true", "$3::INTEGER"];
+        assert_eq!((0..8).map(shown).collect::<Vec<_>>(), expected);
+        assert_eq!(rest, "RETURNING a");
+    }
+
+    #[test]
+    fn everything_else_is_left_to_the_parser() {
+        for text in [
+            "(1+1)",
+            "(1),(1,2)",
+            "(1,2),(1)",
+            "('a'\n'b')",
+            "(1--c\n)",
+            "('a",
+            "()",
+            "(1::)",
+            "(1e)",
+            "($0)",
+            "(E'a')",
+            "(1::int),(2)",
+            "('a'::varchar(1))",
+            "(é)",
+            "(1),",
+        ] {
+            assert!(Values::scan(text).is_none(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,578 @@
+//! CREATE, ALTER and DROP ROLE, GRANT and REVOKE, owners and default privileges.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
+
+use crate::name::Name;
+use crate::routines::routine::RoutineName;
+use crate::routines::statement::ROUTINE_WORDS;
+use crate::statement::{SetValue, Statement};
+use crate::tokens::Cursor;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoleStatement {
+    Create {
+        name: String,
+        options: RoleOptions,
+    },
+    Alter {
+        role: RoleSpec,
+        options: RoleOptions,
+    },
+    Rename {
+        from: String,
+        to: String,
+    },
+    /// ALTER ROLE ... SET and RESET. `parameter` is `None` for RESET ALL.
+    Configure {
+        role: RoleSpec,
+        parameter: Option<String>,
+        value: SetValue,
+    },
+    Drop {
+        roles: Vec<RoleSpec>,
+        if_exists: bool,
+    },
+    Members(MemberChange),
+    Privileges(PrivilegeChange),
+    Defaults {
+        creators: Vec<RoleSpec>,
+        schemas: Vec<String>,
+        change: PrivilegeChange,
+    },
+    /// ALTER ... OWNER TO, but for tables.
+    Own {
+        object: Target,
+        owner: RoleSpec,
+    },
+    ReassignOwned {
+        from: Vec<RoleSpec>,
+        to: RoleSpec,
+    },
+    DropOwned {
+        roles: Vec<RoleSpec>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoleSpec {
+    Name(String),
+    /// CURRENT_USER, CURRENT_ROLE
+    Current,
+    /// SESSION_USER
+    Session,
+    /// PUBLIC, as a grantee
+    Everybody,
+}
+
+/// Options of CREATE and ALTER ROLE; `None`: not given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoleOptions {
+    pub is_superuser: Option<bool>,
+    pub inherits: Option<bool>,
+    pub creates_roles: Option<bool>,
+    pub creates_databases: Option<bool>,
+    pub can_login: Option<bool>,
+    /// -1: no limit.
+    pub connections_max: Option<i64>,
+    /// `Some(None)`: PASSWORD NULL.
+    pub password: Option<Option<String>>,
+    pub valid_until: Option<String>,
+    /// Groups that the new role joins.
+    pub groups: Vec<RoleSpec>,
+    /// Members of the new role, and whether they may add others.
+    pub members: Vec<(RoleSpec, bool)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberChange {
+    pub groups: Vec<RoleSpec>,
+    pub members: Vec<RoleSpec>,
+    pub is_grant: bool,
+    /// WITH ADMIN OPTION, ADMIN OPTION FOR
+    pub admin: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PrivilegeChange {
+    /// `None`: ALL.
+    pub privileges: Option<Privileges>,
+    pub targets: Targets,
+    pub roles: Vec<RoleSpec>,
+    pub is_grant: bool,
+    /// WITH GRANT OPTION, GRANT OPTION FOR
+    pub option: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Targets {
+    Objects(Vec<Target>),
+    /// ALL TABLES IN SCHEMA and the like; also of default privileges, with no schema.
+    AllIn(ObjectClass, Vec<String>),
+    /// ALL FUNCTIONS or, with the flag, ALL PROCEDURES IN SCHEMA.
+    RoutinesIn(bool, Vec<String>),
+    /// Types and languages, which everybody may use.
+    Open,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Relation(ObjectClass, Name),
+    Schema(String),
+    Database(String),
+    Routine(RoutineName),
+}
+
+fn statement(role: RoleStatement) -> Statement {
+    Statement::Role(role.into())
+}
+
+/// A comma-separated list.
+fn list<T>(cursor: &mut Cursor, mut one: impl FnMut(&mut Cursor) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
+    let mut all = vec![one(cursor)?];
+    while cursor.eat(&Token::Comma) {
+        all.push(one(cursor)?);
+    }
+    Ok(all)
+}
+
+fn role(cursor: &mut Cursor) -> Result<RoleSpec, SqlError> {
+    let _ = cursor.is_word("group") && cursor.eat_word("group");
+    let is_quoted = matches!(cursor.peek(), Some(Token::Word(word)) if word.quote_style.is_some());
+    let name = cursor.identifier()?;
+    Ok(match name.as_str() {
+        "current_user" | "current_role" if !is_quoted => RoleSpec::Current,
+        "session_user" if !is_quoted => RoleSpec::Session,
+        "public" if !is_quoted => RoleSpec::Everybody,
+        _ => RoleSpec::Name(name),
+    })
+}
+
+fn name(cursor: &mut Cursor) -> Result<Name, SqlError> {
+    let (schema, name) = cursor.qualified()?;
+    Ok(Name { schema, name })
+}
+
+fn integer(cursor: &mut Cursor) -> Result<i64, SqlError> {
+    let is_negative = cursor.eat(&Token::Minus);
+    let Some(Token::Number(number, _)) = cursor.peek() else { return Err(cursor.error()) };
+    let number: i64 = number.parse().map_err(|_| cursor.error())?;
+    cursor.skip(1);
+    Ok(if is_negative { -number } else { number })
+}
+
+/// `CREATE ROLE`, `CREATE USER` and `CREATE GROUP`.
+pub(crate) fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let can_login = cursor.is_word_at(1, "user");
+    cursor.skip(2);
+    let name = cursor.identifier()?;
+    let mut options = options(cursor)?;
+    options.can_login = options.can_login.or(Some(can_login));
+    Ok(statement(RoleStatement::Create { name, options }))
+}
+
+fn options(cursor: &mut Cursor) -> Result<RoleOptions, SqlError> {
+    let mut options = RoleOptions::default();
+    let _ = cursor.eat_word("with");
+    while !cursor.is_end() {
+        let word = cursor.identifier()?;
+        let (is_on, flag) = word.strip_prefix("no").map_or((true, word.as_str()), |flag| (false, flag));
+        match flag {
+            "superuser" => options.is_superuser = Some(is_on),
+            "inherit" => options.inherits = Some(is_on),
+            "createrole" | "createuser" => options.creates_roles = Some(is_on),
+            "createdb" => options.creates_databases = Some(is_on),
+            "login" => options.can_login = Some(is_on),
+            // There is neither streaming replication nor row security.
+            "replication" | "bypassrls" => {}
+            _ => other_option(cursor, &word, &mut options)?,
+        }
+    }
+    Ok(options)
+}
+
+fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> Result<(), SqlError> {
+    match word {
+        "connection" => {
+            cursor.expect_word("limit")?;
+            options.connections_max = Some(integer(cursor)?);
+        }
+        "encrypted" | "password" => {
+            if word == "encrypted" {
+                cursor.expect_word("password")?;
+            }
+            let is_null = cursor.eat_word("null");
+            let password = if is_null { None } else { Some(cursor.string().ok_or_else(|| cursor.error())?) };
+            options.password = Some(password);
+        }
+        "valid" => {
+            cursor.expect_word("until")?;
+            options.valid_until = Some(cursor.string().ok_or_else(|| cursor.error())?);
+        }
+        "in" => {
+            let _ = cursor.eat_word("role") || cursor.eat_word("group");
+            options.groups.extend(list(cursor, role)?);
+        }
+        "role" | "user" | "admin" => {
+            let members = list(cursor, role)?;
+            options.members.extend(members.into_iter().map(|member| (member, word == "admin")));
+        }
+        "sysid" => {
+            integer(cursor)?;
+        }
+        _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized role option \"{word}\""))),
+    }
+    Ok(())
+}
+
+/// `ALTER` of a role, of default privileges, or of the owner of a view, sequence, schema or database.
+pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let kind = cursor.identifier()?;
+    match kind.as_str() {
+        "default" => defaults(cursor),
+        "role" | "user" | "group" => alter_role(cursor, kind == "group"),
+        _ => {
+            let object = match kind.as_str() {
+                "view" => Target::Relation(ObjectClass::Relation, name(cursor)?),
+                "sequence" => Target::Relation(ObjectClass::Sequence, name(cursor)?),
+                "schema" => Target::Schema(cursor.identifier()?),
+                word if ROUTINE_WORDS.contains(&word) => Target::Routine(RoutineName::read(cursor, word)?),
+                _ => Target::Database(cursor.identifier()?),
+            };
+            if !cursor.eat_words(&["owner", "to"]) {
+                let kind = kind.to_uppercase();
+                return Err(SqlError::unsupported(format!("ALTER {kind} is supported with OWNER TO only")));
+            }
+            let owner = role(cursor)?;
+            cursor.expect_end()?;
+            Ok(statement(RoleStatement::Own { object, owner }))
+        }
+    }
+}
+
+fn alter_role(cursor: &mut Cursor, is_group: bool) -> Result<Statement, SqlError> {
+    let of = role(cursor)?;
+    if is_group && (cursor.is_word("add") || cursor.is_word("drop")) {
+        let is_grant = cursor.eat_word("add");
+        let _ = is_grant || cursor.eat_word("drop");
+        cursor.expect_word("user")?;
+        let members = list(cursor, role)?;
+        cursor.expect_end()?;
+        let change = MemberChange { groups: vec![of], members, is_grant, admin: false };
+        return Ok(statement(RoleStatement::Members(change)));
+    }
+    if cursor.eat_words(&["rename", "to"]) {
+        let to = cursor.identifier()?;
+        cursor.expect_end()?;
+        let RoleSpec::Name(from) = of else { return Err(cursor.error()) };
+        return Ok(statement(RoleStatement::Rename { from, to }));
+    }
+    if cursor.eat_words(&["in", "database"]) {
+        cursor.identifier()?;
+    }
+    let resets = cursor.eat_word("reset");
+    if resets || cursor.eat_word("set") {
+        let parameter = if resets && cursor.eat_word("all") { None } else { Some(parameter_name(cursor)?) };
+        let value = if resets { SetValue::Default } else { crate::parse::assigned_value(cursor)? };
+        cursor.expect_end()?;
+        return Ok(statement(RoleStatement::Configure { role: of, parameter, value }));
+    }
+    Ok(statement(RoleStatement::Alter { role: of, options: options(cursor)? }))
+}
+
+fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let (prefix, name) = cursor.qualified()?;
+    Ok(prefix.map_or_else(|| name.clone(), |prefix| format!("{prefix}.{name}")))
+}
+
+/// `DROP ROLE`, `DROP USER`, `DROP GROUP`.
+pub(crate) fn drop_roles(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let roles = list(cursor, role)?;
+    cursor.expect_end()?;
+    Ok(statement(RoleStatement::Drop { roles, if_exists }))
+}
+
+pub(crate) fn drop_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    cursor.expect_word("by")?;
+    let roles = list(cursor, role)?;
+    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    cursor.expect_end()?;
+    Ok(statement(RoleStatement::DropOwned { roles }))
+}
+
+pub(crate) fn reassign_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    cursor.expect_word("owned")?;
+    cursor.expect_word("by")?;
+    let from = list(cursor, role)?;
+    cursor.expect_word("to")?;
+    let to = role(cursor)?;
+    cursor.expect_end()?;
+    Ok(statement(RoleStatement::ReassignOwned { from, to }))
+}
+
+/// `GRANT` and `REVOKE`, of privileges on objects as of memberships.
+pub(crate) fn grant(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let is_grant = cursor.is_word("grant");
+    cursor.skip(1);
+    let admin = !is_grant && cursor.eat_words(&["admin", "option", "for"]);
+    let is_privilege = cursor.rest().iter().any(|token| {
+        matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("on"))
+    });
+    if is_privilege {
+        let change = privileges(cursor, is_grant, false)?;
+        return Ok(statement(RoleStatement::Privileges(change)));
+    }
+    let groups = list(cursor, role)?;
+    cursor.expect_word(if is_grant { "to" } else { "from" })?;
+    let members = list(cursor, role)?;
+    let admin = admin || cursor.eat_words(&["with", "admin", "option"]);
+    end_of_grant(cursor)?;
+    Ok(statement(RoleStatement::Members(MemberChange { groups, members, is_grant, admin })))
+}
+
+fn end_of_grant(cursor: &mut Cursor) -> Result<(), SqlError> {
+    if cursor.eat_words(&["granted", "by"]) {
+        role(cursor)?;
+    }
+    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    cursor.expect_end()
+}
+
+fn defaults(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.expect_word("privileges")?;
+    let mut creators = Vec::new();
+    if cursor.eat_word("for") {
+        let _ = cursor.eat_word("role") || cursor.eat_word("user");
+        creators = list(cursor, role)?;
+    }
+    let schemas =
+        if cursor.eat_words(&["in", "schema"]) { list(cursor, |cursor| cursor.identifier())? } else { vec![] };
+    let is_grant = cursor.is_word("grant");
+    if !is_grant && !cursor.is_word("revoke") {
+        return Err(cursor.error());
+    }
+    cursor.skip(1);
+    let change = privileges(cursor, is_grant, true)?;
+    Ok(statement(RoleStatement::Defaults { creators, schemas, change }))
+}
+
+/// `SELECT, INSERT ON ... TO ...`
+fn privileges(cursor: &mut Cursor, is_grant: bool, of_default: bool) -> Result<PrivilegeChange, SqlError> {
+    let mut option = !is_grant && cursor.eat_words(&["grant", "option", "for"]);
+    let privileges = if cursor.eat_word("all") {
+        let _ = cursor.eat_word("privileges");
+        None
+    } else {
+        let named = list(cursor, privilege)?;
+        Some(named.into_iter().fold(Privileges::NONE, Privileges::with))
+    };
+    cursor.expect_word("on")?;
+    let targets = if of_default { default_class(cursor)? } else { targets(cursor)? };
+    cursor.expect_word(if is_grant { "to" } else { "from" })?;
+    let roles = list(cursor, role)?;
+    option |= is_grant && cursor.eat_words(&["with", "grant", "option"]);
+    end_of_grant(cursor)?;
+    check_kind(privileges, &targets)?;
+    Ok(PrivilegeChange { privileges, targets, roles, is_grant, option })
+}
+
+fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
+    let word = cursor.identifier()?;
+    if cursor.peek() == Some(&Token::LParen) {
+        return Err(SqlError::unsupported("privileges on single columns are not supported"));
+    }
+    let unknown = || SqlError::new(SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""));
+    Privileges::named(&word.to_uppercase()).ok_or_else(unknown)
+}
+
+fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
+    if cursor.eat_word("all") {
+        let (of_functions, of_procedures) = (cursor.is_word("functions"), cursor.is_word("procedures"));
+        let class = default_class(cursor)?;
+        cursor.expect_word("in")?;
+        cursor.expect_word("schema")?;
+        let schemas = list(cursor, |cursor| cursor.identifier())?;
+        return Ok(match class {
+            _ if of_functions || of_procedures => Targets::RoutinesIn(of_procedures, schemas),
+            Targets::AllIn(class, _) => Targets::AllIn(class, schemas),
+            other => other,
+        });
+    }
+    if !cursor.is_word_at(1, "to")
+        && let Some(word) = ROUTINE_WORDS.iter().find(|word| cursor.eat_word(word))
+    {
+        return list(cursor, |cursor| RoutineName::read(cursor, word).map(Target::Routine)).map(Targets::Objects);
+    }
+    for word in ["type", "domain", "language"] {
+        if cursor.is_word(word) && !cursor.is_word_at(1, "to") {
+            // Up to TO or FROM.
+            while !cursor.is_end() && !cursor.is_word("to") && !cursor.is_word("from") {
+                cursor.skip(1);
+            }
+            return Ok(Targets::Open);
+        }
+    }
+    if cursor.eat_word("schema") {
+        return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Schema))?));
+    }
+    if cursor.eat_word("database") {
+        return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Database))?));
+    }
+    let class = if cursor.eat_word("sequence") { ObjectClass::Sequence } else { ObjectClass::Relation };
+    let _ = class == ObjectClass::Relation && cursor.eat_word("table");
+    Ok(Targets::Objects(list(cursor, |cursor| Ok(Target::Relation(class, name(cursor)?)))?))
+}
+
+/// `TABLES`, `SEQUENCES` and so on.
+fn default_class(cursor: &mut Cursor) -> Result<Targets, SqlError> {
+    let word = cursor.identifier()?;
+    Ok(match word.as_str() {
+        "tables" => Targets::AllIn(ObjectClass::Relation, vec![]),
+        "sequences" => Targets::AllIn(ObjectClass::Sequence, vec![]),
+        "schemas" => Targets::AllIn(ObjectClass::Schema, vec![]),
+        "functions" | "procedures" | "routines" => Targets::AllIn(ObjectClass::Routine, vec![]),
+        "types" => Targets::Open,
+        _ => return Err(cursor.error()),
+    })
+}
+
+/// A privilege must exist for the kind of object.
+fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), SqlError> {
+    let class = match targets {
+        Targets::AllIn(class, _) => *class,
+        Targets::Objects(objects) => match objects.first() {
+            Some(Target::Relation(class, _)) => *class,
+            Some(Target::Schema(_)) => ObjectClass::Schema,
+            Some(Target::Routine(_)) => ObjectClass::Routine,
+            _ => ObjectClass::Database,
+        },
+        Targets::RoutinesIn(..) => ObjectClass::Routine,
+        Targets::Open => return Ok(()),
+    };
+    // GRANT USAGE ON t is right if t turns out to be a sequence.
+    let known = if class == ObjectClass::Relation { class.all().with(Privileges::USAGE) } else { class.all() };
+    let Some(wrong) = privileges.and_then(|wanted| wanted.without(known).names().next()) else { return Ok(()) };
+    let kind = match class {
+        ObjectClass::Relation => "relation",
+        ObjectClass::Sequence => "sequence",
+        ObjectClass::Schema => "schema",
+        ObjectClass::Database => "database",
+        ObjectClass::Routine => "function",
+    };
+    Err(SqlError::new(INVALID_GRANT_OPERATION, format!("invalid privilege type {wrong} for {kind}")))
+}
+
+impl RoleStatement {
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "CREATE ROLE",
+            Self::Alter { .. } | Self::Rename { .. } | Self::Configure { .. } => "ALTER ROLE",
+            Self::Drop { .. } => "DROP ROLE",
+            Self::Members(MemberChange { is_grant: true, .. }) => "GRANT ROLE",
+            Self::Members(_) => "REVOKE ROLE",
+            Self::Privileges(PrivilegeChange { is_grant: true, .. }) => "GRANT",
+            Self::Privileges(_) => "REVOKE",
+            Self::Defaults { .. } => "ALTER DEFAULT PRIVILEGES",
+            Self::Own { object: Target::Schema(_), .. } => "ALTER SCHEMA",
+            Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
+            Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
+            Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
+            Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
+            Self::Own { .. } => "ALTER VIEW",
+            Self::ReassignOwned { .. } => "REASSIGN OWNED",
+            Self::DropOwned { .. } => "DROP OWNED",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse::parse;
+
+    fn one(sql: &str) -> RoleStatement {
+        match parse(sql).unwrap().remove(0) {
+            Statement::Role(role) => RoleStatement::clone(&role),
+            other => panic!("{sql}: {other:?}"),
+        }
+    }
+
+    fn refused(sql: &str) -> String {
+        match parse(sql) {
+            Err(error) => error.sqlstate,
+            Ok(mut statements) => match statements.remove(0) {
+                Statement::Refused(error) => error.sqlstate,
+                other => panic!("{sql}: {other:?}"),
+            },
+        }
+    }
+
+    #[test]
+    fn roles_are_created_with_their_options() {
+        let RoleStatement::Create { name, options } = one(
+            "CREATE USER \"App\" WITH NOSUPERUSER CREATEDB ENCRYPTED PASSWORD 'x' CONNECTION LIMIT -1 IN ROLE a, b",
+        ) else {
+            panic!()
+        };
+        assert_eq!((name.as_str(), options.can_login, options.creates_databases), ("App", Some(true), Some(true)));
+        assert_eq!((options.password, options.connections_max), (Some(Some("x".to_owned())), Some(-1)));
+        assert_eq!((options.groups.len(), options.is_superuser), (2, Some(false)));
+        assert!(
+            matches!(one("CREATE ROLE a"), RoleStatement::Create { options, .. } if options.can_login == Some(false))
+        );
+        assert_eq!(refused("CREATE ROLE a FLYING"), "42601");
+    }
+
+    #[test]
+    fn grants_name_objects_of_every_kind() {
+        let targets = |sql: &str| match one(sql) {
+            RoleStatement::Privileges(change) => (change.privileges, change.targets, change.option),
+            other => panic!("{other:?}"),
+        };
+        let table =
+            Target::Relation(ObjectClass::Relation, Name { schema: Some("s".to_owned()), name: "t".to_owned() });
+        let both = Privileges::SELECT.with(Privileges::INSERT);
+        assert_eq!(
+            targets("GRANT SELECT, INSERT ON s.t TO a, PUBLIC WITH GRANT OPTION"),
+            (Some(both), Targets::Objects(vec![table]), true)
+        );
+        let all = Targets::AllIn(ObjectClass::Relation, vec!["public".to_owned()]);
+        assert_eq!(targets("REVOKE ALL PRIVILEGES ON ALL TABLES IN SCHEMA public FROM a"), (None, all, false));
+        assert_eq!(targets("GRANT USAGE ON TYPE t TO a").1, Targets::Open);
+        let schema = Targets::Objects(vec![Target::Schema("s".to_owned())]);
+        assert_eq!(targets("GRANT USAGE ON SCHEMA s TO a").1, schema);
+        assert_eq!(refused("GRANT CONNECT ON t TO a"), "0LP01");
+        assert_eq!(refused("GRANT SELECT (a) ON t TO a"), "0A000");
+    }
+
+    #[test]
+    fn a_grant_without_on_makes_members() {
+        let RoleStatement::Members(change) = one("GRANT a, b TO c WITH ADMIN OPTION") else { panic!() };
+        assert_eq!((change.groups.len(), change.members.len(), change.admin), (2, 1, true));
+        assert!(
+            matches!(one("REVOKE a FROM CURRENT_USER"), RoleStatement::Members(of) if of.members == [RoleSpec::Current])
+        );
+    }
+
+    #[test]
+    fn roles_change_and_own() {
+        assert!(matches!(one("ALTER ROLE a SET search_path TO x, y"),
+            RoleStatement::Configure { parameter: Some(name), value: SetValue::Value(value), .. }
+            if name == "search_path" && value == "x, y"));
+        assert!(matches!(one("ALTER USER a RENAME TO b"), RoleStatement::Rename { .. }));
+        assert!(matches!(one("ALTER VIEW v OWNER TO a"), RoleStatement::Own { .. }));
+        assert!(matches!(
+            one("ALTER DEFAULT PRIVILEGES FOR ROLE a IN SCHEMA s GRANT SELECT ON TABLES TO b"),
+            RoleStatement::Defaults { creators, schemas, .. } if creators.len() == 1 && schemas == ["s"]
+        ));
+        assert!(matches!(one("DROP OWNED BY a CASCADE"), RoleStatement::DropOwned { .. }));
+        assert!(matches!(one("REASSIGN OWNED BY a TO b"), RoleStatement::ReassignOwned { .. }));
+    }
+}

@@ -1,0 +1,169 @@
+//! `CREATE TABLE ... WITH (timescaledb.hypertable, ...)`, as in TimescaleDB 2.20. `pg_class.reloptions` shows a
+//! hypertable in the same form, so that pg_dump writes a statement that creates it again.
+
+use std::collections::BTreeMap;
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::{Dimension, Division, Table};
+use meridian_proto::compression::OrderBy;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+use meridian_proto::time::US_PER_DAY;
+
+use super::compression_settings::{Definition, boolean, column_list, definitions, value};
+use crate::name::Name;
+use crate::tokens::Cursor;
+
+const NAMES: [&str; 10] = [
+    "hypertable",
+    "partition_column",
+    "chunk_interval",
+    "hash_partitions",
+    "range_partitions",
+    "replication_factor",
+    "create_default_indexes",
+    "columnstore",
+    "segmentby",
+    "orderby",
+];
+
+/// Values by their names without the namespace.
+pub type Options = BTreeMap<String, String>;
+
+/// Reads a WITH clause, if there is one. The result is empty for a plain table.
+pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
+    let mut options = Options::new();
+    if !cursor.eat_word("with") {
+        return Ok(options);
+    }
+    cursor.expect(&Token::LParen)?;
+    for Definition { namespace, name, value } in definitions(cursor)?.into_iter().filter(|of| !of.tunes_heap()) {
+        // pg_dump quotes namespace and name as one identifier.
+        let full = namespace.map_or_else(|| name.clone(), |namespace| format!("{namespace}.{name}"));
+        match full.split_once('.') {
+            Some(("timescaledb" | "tsdb", name)) if NAMES.contains(&name) => {
+                if options.insert(name.to_owned(), value.unwrap_or_else(|| "true".to_owned())).is_some() {
+                    return Err(invalid(format!("parameter \"{full}\" specified more than once")));
+                }
+            }
+            Some(_) => return Err(invalid(format!("unrecognized parameter \"{full}\""))),
+            None => return Err(SqlError::unsupported(format!("storage parameter \"{full}\" is not supported"))),
+        }
+    }
+    if !flag(&options, "hypertable")?.unwrap_or(false) {
+        options.remove("hypertable");
+        if !options.is_empty() {
+            return Err(invalid("timescaledb options require the option timescaledb.hypertable"));
+        }
+    }
+    Ok(options)
+}
+
+/// The statements that turn a new table into the hypertable of its options.
+pub fn script(options: &Options, table: &Name) -> Result<String, SqlError> {
+    let path: Vec<_> = table.schema.iter().chain([&table.name]).map(|part| quote_identifier(part)).collect();
+    let path = path.join(".");
+    let time =
+        options.get("partition_column").ok_or_else(|| invalid("a hypertable needs timescaledb.partition_column"))?;
+    let mut hashed = partitions(options, "hash_partitions")?.into_iter();
+    let mut arguments = vec![literal(&path), literal(time)];
+    arguments.extend(hashed.next());
+    if let Some(text) = options.get("chunk_interval") {
+        let width =
+            text.parse::<i64>().map_or_else(|_| format!("INTERVAL {}", literal(text)), |width| width.to_string());
+        arguments.push(format!("chunk_time_interval => {width}"));
+    }
+    if let Some(text) = options.get("replication_factor") {
+        let factor: u16 = text.parse().map_err(|_| invalid("invalid replication factor"))?;
+        arguments.push(format!("replication_factor => {factor}"));
+    }
+    arguments
+        .extend(flag(options, "create_default_indexes")?.map(|is_on| format!("create_default_indexes => {is_on}")));
+    let mut statements = vec![format!("SELECT create_hypertable({})", arguments.join(", "))];
+    let ranges = partitions(options, "range_partitions")?.into_iter().map(|range| format!("by_range({range})"));
+    statements
+        .extend(hashed.chain(ranges).map(|dimension| format!("SELECT add_dimension({}, {dimension})", literal(&path))));
+    statements.extend(compression(options)?.map(|settings| format!("ALTER TABLE {path} SET ({settings})")));
+    Ok(statements.join("; "))
+}
+
+/// The options of a hypertable as `name=value`; `None` for a plain table.
+pub fn shown(table: &Table) -> Option<Vec<String>> {
+    let hypertable = table.hypertable()?;
+    let time = table.schema.column(hypertable.time_column)?;
+    let name = |id| table.schema.column(id).map(|column| quote_identifier(&column.name)).unwrap_or_default();
+    let (mut hashed, mut ranges) = (Vec::new(), Vec::new());
+    for Dimension { column, division } in hypertable.further_dimensions() {
+        match division {
+            Division::Partitions(count) => hashed.push(format!("{} {count}", name(column))),
+            Division::Interval(width) => ranges.push(format!("{} {width}", name(column))),
+        }
+    }
+    let mut options = vec![
+        ("hypertable", "true".to_owned()),
+        ("partition_column", time.name.clone()),
+        ("chunk_interval", shown_width(hypertable.chunk_interval_us, time.sql_type.arrow().is_integer())),
+        ("hash_partitions", hashed.join(", ")),
+        ("range_partitions", ranges.join(", ")),
+        // A dump creates all indexes by statements of their own.
+        ("create_default_indexes", "false".to_owned()),
+    ];
+    if table.replication_factor > 1 {
+        options.push(("replication_factor", table.replication_factor.to_string()));
+    }
+    if let Some(compression) = &hypertable.compression {
+        let segments: Vec<_> = compression.segment_by.iter().map(|id| name(*id)).collect();
+        let order: Vec<_> = compression.order_by.iter().map(|by| name(by.column) + direction(by)).collect();
+        options.extend([("segmentby", segments.join(", ")), ("orderby", order.join(", "))]);
+    }
+    options.retain(|(_, value)| !value.is_empty());
+    Some(options.iter().map(|(name, value)| format!("timescaledb.{name}={value}")).collect())
+}
+
+/// Reads `device 4, site 2`. Returns each dimension as two arguments of a call.
+fn partitions(options: &Options, name: &str) -> Result<Vec<String>, SqlError> {
+    let dimension = |cursor: &mut Cursor| -> Result<String, SqlError> {
+        let column = cursor.identifier()?;
+        let count: u64 = value(cursor)?.parse().map_err(|_| cursor.error())?;
+        Ok(format!("{}, {count}", literal(&column)))
+    };
+    column_list(options.get(name).map_or("", String::as_str), dimension).ok_or_else(|| {
+        invalid(format!("invalid value for timescaledb.{name}"))
+            .with_hint("Write columns and numbers: 'device 4, site 2'.")
+    })
+}
+
+fn compression(options: &Options) -> Result<Option<String>, SqlError> {
+    let setting = |name: &str| Some(format!(", timescaledb.compress_{name} = {}", literal(options.get(name)?)));
+    let settings: String = ["segmentby", "orderby"].into_iter().filter_map(setting).collect();
+    let is_on = flag(options, "columnstore")?.or((!settings.is_empty()).then_some(true));
+    Ok(is_on.map(|is_on| format!("timescaledb.compress = {is_on}{settings}")))
+}
+
+fn shown_width(width: i64, is_integer: bool) -> String {
+    let units = [(US_PER_DAY, "days"), (3_600_000_000, "hours"), (1_000_000, "seconds")];
+    let unit = units.into_iter().find(|(size, _)| !is_integer && width % size == 0);
+    unit.map_or_else(|| width.to_string(), |(size, unit)| format!("{} {unit}", width / size))
+}
+
+fn direction(by: &OrderBy) -> &'static str {
+    match (by.descending, by.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, false) => " DESC NULLS LAST",
+        (true, true) => " DESC",
+    }
+}
+
+fn flag(options: &Options, name: &str) -> Result<Option<bool>, SqlError> {
+    options.get(name).map(|text| boolean(name, text)).transpose()
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(INVALID_PARAMETER_VALUE, message)
+}

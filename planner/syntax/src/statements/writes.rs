@@ -1,0 +1,314 @@
+//! Parses statements that write rows. MERGE becomes one UPDATE, DELETE or INSERT for each WHEN clause. Parts of a
+//! statement that write or lock become steps, which run before it.
+
+use std::borrow::Cow;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+
+use super::insert_values::Values;
+use super::locking::locking_query;
+use super::returning::Returning;
+use super::update_delete;
+use super::update_delete::{Change, Target, all_of, has_query, is_default, numbered_items, select};
+use crate::name::{Name, identifier, object_name};
+use crate::statement::{Insert, InsertSource, Query, Statement};
+use crate::tokens::{Cursor, tokenize};
+use crate::trees::parse_sql;
+use crate::walk::{Walk, WalkMut};
+
+#[derive(Clone, Debug)]
+pub struct Merge {
+    pub table: Name,
+    pub matched: Vec<Change>,
+    /// The INSERTs of WHEN NOT MATCHED, each with the positions in its list that are DEFAULT.
+    pub unmatched: Vec<(Insert, Vec<bool>)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Steps {
+    /// Statements whose results the later ones read as relations, named by [`step_name`].
+    pub steps: Vec<Statement>,
+    pub last: Statement,
+}
+
+pub fn step_name(index: usize) -> String {
+    format!("meridian.step{index}")
+}
+
+/// Reads a text that is one INSERT of constants and parameters. Only the words around its rows are parsed.
+pub(crate) fn plain_insert(text: &str) -> Option<Statement> {
+    text.trim_ascii_start().get(..6).filter(|word| word.eq_ignore_ascii_case("insert"))?;
+    let is_keyword =
+        |word: &[u8]| (word[0] == b')' || word[0].is_ascii_whitespace()) && word[1..].eq_ignore_ascii_case(b"values");
+    let (head, rows) = text.split_at(text.as_bytes().windows(7).position(is_keyword)? + 7);
+    // The word must not lie in a comment or a name.
+    if head.contains(['\'', '-', '/', '$', ';']) || head.matches('"').count() % 2 == 1 {
+        return None;
+    }
+    let (values, tail) = Values::scan(rows)?;
+    let short = format!("{head} (DEFAULT) {tail}");
+    let [tokens] = <[_; 1]>::try_from(crate::tokens::split(tokenize(&short).ok()?)).ok()?;
+    let Statement::Insert(insert) = parse_write(&mut Cursor::new(&short, &tokens)).ok()? else { return None };
+    let is_whole = matches!(&insert.source, InsertSource::Values(parsed) if parsed.rows == 1);
+    is_whole.then(|| {
+        Statement::Insert(Insert { source: InsertSource::Values(values), ..Arc::unwrap_or_clone(insert) }.into())
+    })
+}
+
+/// Parses INSERT, UPDATE, DELETE or MERGE.
+pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    // sqlparser does not know OVERRIDING.
+    let mut tokens = Cow::Borrowed(cursor.rest());
+    let overriding =
+        (0..tokens.len()).find(|at| cursor.is_word_at(*at, "overriding") && cursor.is_word_at(at + 2, "value"));
+    if let Some(at) = overriding {
+        if !cursor.is_word_at(at + 1, "system") {
+            return Err(SqlError::unsupported("OVERRIDING USER VALUE is not supported"));
+        }
+        tokens.to_mut().drain(at..at + 3);
+    }
+    let mut statement = with_steps(parse_sql(cursor.text, &tokens)?)?;
+    match &mut statement {
+        Statement::Insert(insert) => Arc::make_mut(insert).overrides = overriding.is_some(),
+        Statement::Merge(merge) => {
+            Arc::make_mut(merge).unmatched.iter_mut().for_each(|(insert, _)| insert.overrides = overriding.is_some())
+        }
+        _ => {}
+    }
+    Ok(statement)
+}
+
+/// Whether a query or one of its parts writes or locks rows.
+pub(crate) fn writes_or_locks(query: &ast::Query) -> bool {
+    struct Search;
+    impl ast::Visitor for Search {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+            if is_write(query) || !query.locks.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }
+    }
+    Walk::walk(query, &mut Search).is_break()
+}
+
+fn is_write(query: &ast::Query) -> bool {
+    matches!(
+        *query.body,
+        ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) | ast::SetExpr::Merge(_)
+    )
+}
+
+/// Converts a statement, with its parts that write or lock as steps.
+pub(crate) fn with_steps(mut statement: ast::Statement) -> Result<Statement, SqlError> {
+    let mut hoist = Hoist::default();
+    if let ast::Statement::Query(query) = &mut statement {
+        if let Some(mut with) = query.with.take() {
+            for mut cte in std::mem::take(&mut with.cte_tables) {
+                if is_write(&cte.query) {
+                    hoist.within(&mut cte.query.body)?;
+                    hoist.take(&mut cte.query)?;
+                }
+                hoist.within(&mut cte.query)?;
+                hoist.with.get_or_insert_with(|| with.clone()).cte_tables.push(cte);
+            }
+        }
+        hoist.within(&mut query.body)?;
+    } else {
+        hoist.within(&mut statement)?;
+    }
+    let last = converted(statement, hoist.with)?;
+    Ok(if hoist.steps.is_empty() { last } else { Statement::Steps(Steps { steps: hoist.steps, last }.into()) })
+}
+
+/// Replaces queries by the results of steps.
+#[derive(Default)]
+struct Hoist {
+    steps: Vec<Statement>,
+    /// The common table expressions so far.
+    with: Option<ast::With>,
+}
+
+impl Hoist {
+    fn within(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
+        WalkMut::walk_mut(node, self).break_value().map_or(Ok(()), Err)
+    }
+
+    fn take(&mut self, query: &mut ast::Query) -> Result<(), SqlError> {
+        let result = select(&format!("SELECT * FROM \"{}\"", step_name(self.steps.len())), None, |_| {})?;
+        let step = ast::Statement::Query(Box::new(std::mem::replace(query, result)));
+        self.steps.push(converted(step, self.with.clone())?);
+        Ok(())
+    }
+}
+
+impl ast::VisitorMut for Hoist {
+    type Break = SqlError;
+
+    fn post_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
+        if is_write(query) {
+            return ControlFlow::Break(SqlError::unsupported(
+                "WITH clause containing a data-modifying statement must be at the top level",
+            ));
+        }
+        let taken = if query.locks.is_empty() { Ok(()) } else { self.take(query) };
+        taken.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+}
+
+fn converted(statement: ast::Statement, with: Option<ast::With>) -> Result<Statement, SqlError> {
+    Ok(match statement {
+        ast::Statement::Insert(parsed) => Statement::Insert(insert(parsed, with)?.into()),
+        ast::Statement::Update(update) => Statement::Change(update_delete::update(update, with)?.into()),
+        ast::Statement::Delete(delete) => Statement::Change(update_delete::delete(delete, with)?.into()),
+        ast::Statement::Merge(parsed) => Statement::Merge(merge(parsed, with)?.into()),
+        ast::Statement::Query(mut query) => {
+            prepend(with, &mut query);
+            match *query.body {
+                ast::SetExpr::Insert(inner)
+                | ast::SetExpr::Update(inner)
+                | ast::SetExpr::Delete(inner)
+                | ast::SetExpr::Merge(inner) => converted(inner, query.with)?,
+                _ if query.locks.is_empty() => Statement::Query(Query::of_tree(query.into())),
+                _ => Statement::LockingQuery(locking_query(*query)?.into()),
+            }
+        }
+        _ => return Err(foreign_syntax()),
+    })
+}
+
+fn prepend(with: Option<ast::With>, query: &mut ast::Query) {
+    let Some(mut with) = with else { return };
+    if let Some(own) = query.with.take() {
+        with.recursive |= own.recursive;
+        with.cte_tables.extend(own.cte_tables);
+    }
+    query.with = Some(with);
+}
+
+fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, SqlError> {
+    let ast::TableObject::TableName(name) = &insert.table else { return Err(foreign_syntax()) };
+    let target = Target::try_new(name, insert.table_alias.as_ref().map(|alias| &alias.alias))?;
+    target.unqualify(&mut insert.returning);
+    target.unqualify(&mut insert.on);
+    let returning = insert.returning.map(|items| Returning::new(&target, &with, items));
+    let source = match insert.source {
+        None => InsertSource::Values(Values::try_new(vec![Vec::new()])?),
+        Some(query) => insert_source(query, with.clone())?,
+    };
+    let conflict = match insert.on {
+        None => None,
+        Some(ast::OnInsert::OnConflict(conflict)) => {
+            Some(update_delete::on_conflict(conflict, identifier(&target.shown), with)?)
+        }
+        Some(_) => return Err(foreign_syntax()),
+    };
+    Ok(Insert {
+        table: target.name,
+        columns: column_names(&insert.columns)?,
+        source,
+        conflict,
+        returning,
+        overrides: false,
+    })
+}
+
+/// The rows of an INSERT. Plain VALUES are kept as rows, because they may contain DEFAULT, and because their untyped
+/// literals get the types of the columns.
+fn insert_source(mut query: Box<ast::Query>, with: Option<ast::With>) -> Result<InsertSource, SqlError> {
+    prepend(with, &mut query);
+    let is_plain = query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
+    match *query.body {
+        ast::SetExpr::Values(values) if is_plain => {
+            let mut rows: Vec<Vec<ast::Expr>> = values.rows.into_iter().map(|row| row.content).collect();
+            for cell in rows.iter_mut().flatten().filter(|cell| query.with.is_some() && has_query(&**cell)) {
+                let scoped = select("SELECT 1", query.with.clone(), |select| {
+                    select.projection = numbered_items([&*cell].into_iter())
+                })?;
+                *cell = ast::Expr::Subquery(Box::new(scoped));
+            }
+            Values::try_new(rows).map(InsertSource::Values)
+        }
+        _ => Ok(InsertSource::Query(query.into())),
+    }
+}
+
+fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlError> {
+    let target = Target::of_factor(&parsed.table)?;
+    target.unqualify(&mut parsed);
+    let from = |relation: ast::TableFactor| vec![ast::TableWithJoins { relation, joins: Vec::new() }];
+    let partner = select("SELECT 1", None, |select| {
+        (select.from, select.selection) = (from(parsed.table), Some(*parsed.on.clone()))
+    })?;
+    // The conditions for the rows that no earlier clause has taken: unmatched ones, and matched ones.
+    let mut left =
+        [Some(vec![ast::Expr::Exists { subquery: Box::new(partner), negated: true }]), Some(vec![*parsed.on])];
+    let mut merge = Merge { table: target.name.clone(), matched: Vec::new(), unmatched: Vec::new() };
+    let rows = Change { target, with, others: from(parsed.source), selection: None, values: None, returning: None };
+    for clause in parsed.clauses {
+        if clause.clause_kind == ast::MergeClauseKind::NotMatchedBySource || parsed.output.is_some() {
+            return Err(foreign_syntax());
+        }
+        let left = &mut left[usize::from(clause.clause_kind == ast::MergeClauseKind::Matched)];
+        let unreachable =
+            || SqlError::new(SYNTAX_ERROR, "unreachable WHEN clause specified after unconditional WHEN clause");
+        let conditions = left.take().ok_or_else(unreachable)?;
+        let selection = all_of(conditions.iter().chain(&clause.predicate).cloned());
+        *left = clause
+            .predicate
+            .map(|taken| [conditions, vec![ast::Expr::IsNotTrue(ast::Expr::Nested(taken.into()).into())]].concat());
+        merge.add(clause.action, Change { selection, ..rows.clone() })?;
+    }
+    Ok(merge)
+}
+
+impl Merge {
+    /// Adds the action of a WHEN clause. `rows` has the source and the clause's condition.
+    fn add(&mut self, action: ast::MergeAction, rows: Change) -> Result<(), SqlError> {
+        match action {
+            ast::MergeAction::DoNothing { .. } => {}
+            ast::MergeAction::Delete { .. } => self.matched.push(rows),
+            ast::MergeAction::Update(ast::MergeUpdateExpr {
+                kind: ast::MergeUpdateKind::Set(set),
+                update_predicate: None,
+                delete_predicate: None,
+                ..
+            }) => self.matched.push(Change { values: Some(update_delete::assignments(set)?), ..rows }),
+            ast::MergeAction::Insert(ast::MergeInsertExpr {
+                columns,
+                kind: ast::MergeInsertKind::Values(values),
+                insert_predicate: None,
+                ..
+            }) if values.rows.len() == 1 => {
+                let cells = &values.rows[0].content;
+                let query = select("SELECT 1", rows.with, |select| {
+                    select.projection = numbered_items(cells.iter().filter(|cell| !is_default(cell)));
+                    (select.from, select.selection) = (rows.others, rows.selection);
+                })?;
+                let (columns, source) = (column_names(&columns)?, InsertSource::Query(query.into()));
+                let insert = Insert {
+                    table: rows.target.name,
+                    columns,
+                    source,
+                    conflict: None,
+                    returning: None,
+                    overrides: false,
+                };
+                self.unmatched.push((insert, cells.iter().map(is_default).collect()));
+            }
+            _ => return Err(foreign_syntax()),
+        }
+        Ok(())
+    }
+}
+
+fn column_names(names: &[ast::ObjectName]) -> Result<Vec<String>, SqlError> {
+    names.iter().map(|name| object_name(name).map(|name| name.name)).collect()
+}
+
+fn foreign_syntax() -> SqlError {
+    SqlError::new(SYNTAX_ERROR, "syntax error: PostgreSQL 15 does not have this form of the statement")
+}

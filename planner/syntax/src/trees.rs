@@ -1,0 +1,100 @@
+//! Runs sqlparser on a query, an expression or a statement, and gives its errors PostgreSQL's form.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+
+use crate::dialect::Postgres;
+use crate::spellings::respelled;
+use crate::tokens::{position_of, syntax_error, tokenize};
+
+/// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
+const RECURSION_MAX: usize = 100;
+
+/// Parses the tokens of a single query.
+pub(crate) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
+    match parse_sql(text, tokens)? {
+        ast::Statement::Query(query) => Ok(query.into()),
+        _ => Err(syntax_error(text, tokens.first())),
+    }
+}
+
+pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
+    parse_query(text, &tokenize(text)?)
+}
+
+/// Parses one expression, such as a column's DEFAULT.
+pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
+    let tokens = tokenize(text)?;
+    let dialect = Postgres::for_tokens(tokens.len());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens.clone());
+    let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
+    Ok(expr)
+}
+
+pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
+    let dialect = Postgres::for_tokens(tokens.len());
+    let mut parser = Parser::new(&dialect)
+        .with_recursion_limit(RECURSION_MAX)
+        .with_tokens_with_locations(respelled(with_selects(tokens)));
+    let statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
+    let next = parser.peek_token();
+    if next.token != Token::EOF {
+        let token = tokens.iter().find(|token| token.span == next.span);
+        return Err(syntax_error(text, token.or(Some(&next))));
+    }
+    Ok(statement)
+}
+
+/// Translates sqlparser's errors, such as `Expected: x, found: y at Line: 1, Column: 7`. PostgreSQL's message names the
+/// token at that place.
+pub(crate) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserError) -> SqlError {
+    let message = match error {
+        ParserError::RecursionLimitExceeded => {
+            return SqlError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+                .with_hint(format!("Statements may nest at most {RECURSION_MAX} levels deep, and some forms fewer."));
+        }
+        ParserError::TokenizerError(message) | ParserError::ParserError(message) => message,
+    };
+    let Some(location) = location_in(message) else {
+        return if message.contains("found: EOF") {
+            syntax_error(text, None)
+        } else {
+            SqlError::new(SYNTAX_ERROR, message.trim_start_matches("sql parser error: ").to_owned())
+        };
+    };
+    match tokens.iter().find(|token| token.span.start == location) {
+        Some(token) if message.starts_with("Expected: )") && token.to_string().eq_ignore_ascii_case("exclude") => {
+            SqlError::unsupported("EXCLUDE in a window frame is not supported")
+                .with_hint("Combine a frame before the current row with one after it.")
+        }
+        Some(token) => syntax_error(text, Some(token)),
+        None => SqlError::new(SYNTAX_ERROR, message.clone()).with_position(position_of(text, location)),
+    }
+}
+
+/// Spells out `TABLE t` as `SELECT * FROM t` at the start of a query or subquery.
+fn with_selects(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let mut spelt: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    for token in tokens {
+        let is_table = matches!(&token.token, Token::Word(word) if word.keyword == Keyword::TABLE);
+        if is_table && spelt.last().is_none_or(|before| before.token == Token::LParen) {
+            let words = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")];
+            spelt.extend(words.map(|word| TokenWithSpan::new(word, token.span)));
+        } else {
+            spelt.push(token.clone());
+        }
+    }
+    spelt
+}
+
+fn location_in(message: &str) -> Option<Location> {
+    let (_, place) = message.rsplit_once(" at Line: ")?;
+    let (line, column) = place.split_once(", Column: ")?;
+    Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
+}
