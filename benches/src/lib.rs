@@ -11,16 +11,16 @@ pub mod digest;
 pub mod report;
 pub mod tsbs;
 
-pub mod changes;
-pub mod compress;
 pub mod drivers;
-pub mod hypertables;
 pub mod ingest;
+pub mod reader;
+pub mod compress;
+pub mod changes;
+pub mod hypertables;
 pub mod mixed;
 pub mod planning;
 pub mod process;
 pub mod queries;
-pub mod reader;
 pub mod sdk;
 
 #[cfg(feature = "catalog")]

@@ -2,28 +2,28 @@
 //! same order, and so has the same catalog. Applying is therefore synchronous, total and pure. A refused command is an
 //! ordinary answer.
 
+mod hypertables;
+mod groups;
+mod data_nodes;
 mod attachments;
 mod chunks;
 mod compression;
+mod tables;
 mod constraints;
 mod continuous;
-mod data_nodes;
 mod dimensions;
 mod eras;
-mod groups;
 mod history;
-mod hypertables;
+mod proposals;
 pub mod image;
 mod jobs;
 mod moves;
 mod nodes;
 mod objects;
 pub mod plan;
-mod proposals;
 mod replicas;
 mod roles;
 mod settings;
-mod tables;
 #[cfg(test)]
 mod tests;
 mod validate;

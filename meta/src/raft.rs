@@ -1,10 +1,10 @@
 //! The group: agreement on entries by openraft. Only this module knows openraft; all others use a [`Group`].
 
 mod addresses;
+mod storage;
 mod machine;
 mod messages;
 mod network;
-mod storage;
 #[cfg(test)]
 mod tests;
 

@@ -4,6 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
 mod catalog;
+mod role;
 mod command;
 mod constraint;
 mod continuous;
@@ -11,7 +12,6 @@ mod job;
 mod object;
 mod placement;
 mod refusal;
-mod role;
 mod workspace;
 
 use std::str::FromStr;

@@ -2,17 +2,17 @@
 //! for its health and metrics. `demo` starts a whole cluster of such processes. `authority` issues certificates.
 //! `import` copies a PostgreSQL database into a cluster.
 
+mod failure;
+mod version;
 mod admin;
 mod authority;
-mod cli;
 mod config;
-mod demo;
-mod failure;
-mod import;
-mod node;
 mod signals;
+mod node;
 mod telemetry;
-mod version;
+mod cli;
+mod demo;
+mod import;
 
 use std::process::ExitCode;
 

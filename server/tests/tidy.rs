@@ -1,6 +1,6 @@
 //! What a machine can see of STYLE.md and of the crate map in ARCHITECTURE.md.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Package folder, and the packages of ours that it may depend on.
@@ -131,7 +131,28 @@ const UPSTREAM: &[&str] = &[
     "worker_threads",
 ];
 
+/// Folders with modules that use one another in a circle, and those modules. The list may only shrink: a module that
+/// has left its circle must be taken out, and none is added.
+const CIRCLES: &[(&str, &[&str])] = &[
+    ("benches/src", &["drivers", "ingest", "reader"]),
+    ("datanode/engine/src/shard", &["budget", "unread"]),
+    ("planner/catalog/src", &["system", "timescale"]),
+    ("planner/logical/src", &["functions", "gap_filling", "generic_plan", "plan", "rewrite", "rules", "types"]),
+    ("planner/session/src/ddl", &["alter_column", "create_table", "dependents", "objects"]),
+    ("planner/session/src/dml", &["constraint_checker", "insert", "rows", "table_writer", "update_delete", "values"]),
+    ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
+    ("planner/session/src/transaction", &["open", "savepoints"]),
+    ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
+    ("planner/syntax/src/statements", &["alter_table", "columns", "constraints"]),
+    ("planner/syntax/src/statements", &["returning", "update_delete"]),
+    ("proto/src", &["catalog", "command", "job", "workspace"]),
+    ("server/src", &["cli", "demo", "import"]),
+];
+
 const LINES_MAX: usize = 1000;
+
+/// Size of a crate within `planner/`. An edit compiles its whole crate again, on one core.
+const PLANNER_CRATE_LINES_MAX: usize = 25_000;
 
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
@@ -265,56 +286,102 @@ fn every_file_belongs_to_a_module() {
 }
 
 #[test]
-fn modules_stand_in_the_order_that_their_head_claims() {
-    let files = source_files();
-    check_all(|path, source| {
-        if !source.text.contains("\n//! Modules in order; each uses") {
-            return vec![];
-        }
-        let parent = module_of(path);
-        let declared = source.code.iter().filter_map(|line| line.split_once("mod ")?.1.strip_suffix(';'));
-        let order: Vec<_> = declared.collect();
-        let place = |module: &[String]| {
-            let child = module.strip_prefix(parent.as_slice())?.first()?;
-            order.iter().position(|name| name == child)
-        };
-        let mut faults = Vec::new();
-        for file in &files {
-            let name = file.strip_prefix(root()).unwrap().to_str().unwrap();
-            let module = module_of(name);
-            let Some(own) = place(&module).filter(|_| !name.contains("tests")) else { continue };
-            let imports = imports(&std::fs::read_to_string(file).unwrap(), &module);
-            let later = imports.iter().filter_map(|import| place(import)).filter(|used| *used > own);
-            faults.extend(later.map(|used| format!("{name} uses the later module `{}`", order[used])));
-        }
-        faults
-    });
+fn modules_use_only_those_declared_before_them() {
+    let name = |path: &PathBuf| path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
+    let files =
+        source_files().iter().map(|path| (name(path), std::fs::read_to_string(path).unwrap())).collect::<Vec<_>>();
+    let faults = wrong_orders(&files, CIRCLES);
+    assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }
 
-/// The package's folder, then the path of the module that a file holds.
+#[test]
+fn the_planners_crates_stay_small() {
+    for (folder, _) in ARROWS.iter().filter(|(folder, _)| folder.starts_with("planner")) {
+        let files = source_files().into_iter().filter(|path| path.starts_with(root().join(folder).join("src")));
+        let lines: usize = files.map(|path| std::fs::read_to_string(path).unwrap().lines().count()).sum();
+        assert!(lines <= PLANNER_CRATE_LINES_MAX, "{folder} has {lines} lines");
+    }
+}
+
+/// Uses of later modules outside of the known circles, and known circles that are none.
+fn wrong_orders(files: &[(String, String)], circles: &[(&str, &[&str])]) -> Vec<String> {
+    let mut orders: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut uses: BTreeMap<String, BTreeSet<(String, String)>> = BTreeMap::new();
+    for (file, text) in files.iter().filter(|(file, _)| file.contains("/src/") && !file.contains("tests")) {
+        let before_tests = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+        let (module, code) = (module_of(file), Source::read(before_tests).code);
+        let declared = code.iter().filter_map(|line| line.split_once("mod ")?.1.strip_suffix(';'));
+        orders.entry(module.join("/")).or_default().extend(declared.map(str::to_owned));
+        for path in own_paths(&code.join("\n"), &module) {
+            if let Some(fork) = module.iter().zip(&path).position(|(own, used)| own != used) {
+                uses.entry(module[..fork].join("/")).or_default().insert((module[fork].clone(), path[fork].clone()));
+            }
+        }
+    }
+    let mut faults = Vec::new();
+    for (folder, pairs) in &uses {
+        let place = |name: &String| orders.get(folder)?.iter().position(|declared| declared == name);
+        for (user, used) in pairs.iter().filter(|(user, used)| place(user).is_some() && place(user) < place(used)) {
+            let has_both = |members: &[&str]| members.contains(&user.as_str()) && members.contains(&used.as_str());
+            if !circles.iter().any(|(of, members)| of == folder && has_both(members)) {
+                faults.push(format!("{folder}: `{user}` uses the later module `{used}`"));
+            }
+        }
+    }
+    for (folder, members) in circles {
+        let pairs = uses.get(*folder).cloned().unwrap_or_default();
+        for member in members.iter().filter(|member| !members.iter().all(|other| reaches(&pairs, member, other))) {
+            faults.push(format!("{folder}: `{member}` has left its circle"));
+        }
+    }
+    faults
+}
+
+/// Whether a chain of uses leads from one module to the other.
+fn reaches(pairs: &BTreeSet<(String, String)>, from: &str, to: &str) -> bool {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    while let Some(module) = next.pop() {
+        let used = pairs.iter().filter(|(user, _)| user == module).map(|(_, used)| used.as_str());
+        next.extend(used.filter(|used| seen.insert(*used)));
+    }
+    seen.contains(to)
+}
+
+/// The package's source folder, then the path of the module that a file holds.
 fn module_of(file: &str) -> Vec<String> {
-    let (package, within) = file.split_once("/src/").unwrap_or(("", file));
+    let (package, within) = file.split_once("/src/").unwrap();
     let names = within.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name));
-    [package].into_iter().chain(names).map(str::to_owned).collect()
+    [format!("{package}/src")].into_iter().chain(names.map(str::to_owned)).collect()
 }
 
-/// The items of its own package that a module imports outside of its tests, in the form of [`module_of`].
-fn imports(text: &str, module: &[String]) -> Vec<Vec<String>> {
-    let statements = text.split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next());
+/// The paths into its own package that a module's code names, in the form of [`module_of`].
+fn own_paths(code: &str, module: &[String]) -> Vec<Vec<String>> {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    let starts = ["crate::", "super::"].into_iter().flat_map(|start| code.match_indices(start));
     let mut found = Vec::new();
-    for statement in statements.filter(|statement| statement.starts_with("crate::") || statement.starts_with("super::"))
-    {
-        let (stem, items) = statement.split_once("::{").unwrap_or((statement, ""));
-        for item in items.trim_end_matches('}').split(',') {
-            let mut path = module.to_vec();
-            for name in stem.split("::").chain(item.trim().split("::")).filter(|name| !name.is_empty()) {
-                match name {
-                    "crate" => path.truncate(1),
-                    "super" => path.truncate(path.len() - 1),
-                    name => path.push(name.to_owned()),
+    for (at, _) in starts.filter(|(at, _)| !code[..*at].ends_with(|c| is_word(c) || c == ':')) {
+        // The path so far, and the paths before each open brace.
+        let (mut path, mut stems) = (module.to_vec(), Vec::new());
+        for piece in code[at..].split_inclusive(|c| !is_word(c)) {
+            match piece.trim_end_matches(|c| !is_word(c)) {
+                "" | "self" => {}
+                "crate" => path.truncate(1),
+                "super" => path.truncate((path.len() - 1).max(1)),
+                name => path.push(name.to_owned()),
+            }
+            match piece.chars().next_back() {
+                Some(':') => {}
+                Some('{') if piece.len() == 1 => stems.push(path.clone()),
+                Some(' ' | '\n' | '*') if !stems.is_empty() => {}
+                Some(end @ (',' | '}')) if !stems.is_empty() => {
+                    found.push(std::mem::replace(&mut path, stems.last().unwrap().clone()));
+                    stems.truncate(stems.len() - usize::from(end == '}'));
+                }
+                _ => {
+                    found.push(path);
+                    break;
                 }
             }
-            found.push(path);
         }
     }
     found
@@ -600,11 +667,28 @@ mod planted {
     }
 
     #[test]
-    fn imports_are_followed_to_their_modules() {
-        let text = "//! A head.\nuse std::fmt;\nuse super::{b, c::D};\nuse crate::e::F;\n    use crate::g;";
-        let found = imports(text, &module_of("meta/src/log/a.rs"));
-        let found: Vec<_> = found.iter().map(|path| path.join("/")).collect();
-        assert_eq!(found, ["meta/log/b", "meta/log/c/D", "meta/e/F"]);
+    fn a_wrong_order_is_found_in_every_folder() {
+        let check = |a: &str, b: &str, circles| {
+            let files = [
+                ("x/src/lib.rs", "mod f;"),
+                ("x/src/f.rs", "mod a;\nmod b;"),
+                ("x/src/f/a/c.rs", a),
+                ("x/src/f/b.rs", b),
+            ];
+            wrong_orders(&files.map(|(name, text)| (name.to_owned(), text.to_owned())), circles)
+        };
+        let (later, circle) = (["x/src/f: `a` uses the later module `b`"], &[("x/src/f", &["a", "b"][..])]);
+        assert!(check("", "use super::a::A;", &[]).is_empty());
+        assert!(check("// crate::f::b\n#[cfg(test)]\nmod tests {\n    use crate::f::b;\n}", "", &[]).is_empty());
+        for a in [
+            "use super::super::b;",
+            "pub use crate::f::{\n    a::A,\n    b::{B, C},\n};",
+            "let b = crate::f::b::new();",
+        ] {
+            assert_eq!(check(a, "", &[]), later, "{a}");
+            assert!(check(a, "use super::a::A;", circle).is_empty());
+            assert!(check(a, "", circle)[0].ends_with("has left its circle"));
+        }
     }
 
     #[test]

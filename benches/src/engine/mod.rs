@@ -2,10 +2,10 @@
 //! the workload. `memory` measures the limits of the machine. `codecs` encodes columns, and `wal` and `shard` run a
 //! shard on a real disk.
 
-pub mod codecs;
 mod data;
 mod gorilla;
 pub mod memory;
+pub mod codecs;
 pub mod shard;
 pub mod wal;
 

@@ -1,10 +1,10 @@
 //! The command line: nouns, verbs, flags. Each command ends in `Ok` or in a [`Failure`].
 
 mod cert;
-mod cluster;
-mod config;
-mod start;
 pub mod table;
+mod cluster;
+mod start;
+mod config;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};

@@ -6,8 +6,8 @@
 
 mod data;
 mod leftovers;
-mod load;
 mod processes;
+mod load;
 mod queries;
 
 use std::time::{Duration, Instant};

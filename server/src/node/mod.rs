@@ -1,13 +1,13 @@
 //! A node: runs a process by its configuration. It binds the ports, locks the folder, starts the roles, and shuts them
 //! down in order.
 
+mod handshakes;
+mod grpc;
+mod heard;
 mod access;
 mod client_port;
 mod data;
 mod folder;
-mod grpc;
-mod handshakes;
-mod heard;
 mod invitation;
 mod memory;
 mod ports;

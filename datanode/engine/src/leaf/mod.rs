@@ -7,10 +7,10 @@ use std::rc::Rc;
 use crate::scan::Series;
 use crate::statistics::Fact;
 
-mod newest;
-mod predicate;
 mod ranges;
 mod runs;
+mod newest;
+mod predicate;
 mod within;
 
 mod cache;

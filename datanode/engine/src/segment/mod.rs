@@ -13,8 +13,8 @@ mod zone;
 mod decode;
 mod encode;
 
-mod footer;
 mod format;
+mod footer;
 
 mod bundle;
 mod pieces;

@@ -2,11 +2,11 @@
 //! by the least key that each may still have. A source is opened, or read further, only when its key is the least, so a
 //! reader that wants few rows causes few reads. Rows that no other source interrupts are passed on as slices.
 
-mod fresh;
-mod loose;
-mod part;
-mod rows;
 mod stretch;
+mod fresh;
+mod part;
+mod loose;
+mod rows;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};

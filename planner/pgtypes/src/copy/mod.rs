@@ -13,10 +13,10 @@
 mod error;
 mod options;
 
+mod rows;
 mod binary;
 mod fields;
 mod lines;
-mod rows;
 
 mod hints;
 

@@ -5,16 +5,16 @@
 //! input has the ISO form, which [`fast`] parses directly.
 
 mod fast;
+mod words;
+mod tokens;
 mod fields;
-mod interval;
 mod interval_parts;
 mod iso_interval;
+mod interval;
 mod read;
-mod styled;
-mod tokens;
-mod words;
-mod write;
 mod written_parts;
+mod styled;
+mod write;
 
 pub(crate) use fast::DayCache;
 pub use interval::parse_interval;

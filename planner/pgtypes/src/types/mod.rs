@@ -2,13 +2,13 @@
 
 pub(crate) mod array;
 pub(crate) mod boolean;
+pub(crate) mod integer;
+pub(crate) mod uuid;
 pub(crate) mod bytea;
 pub(crate) mod float;
-pub(crate) mod integer;
+pub(crate) mod string;
 pub(crate) mod jsonb;
 pub(crate) mod numeric;
-pub(crate) mod string;
-pub(crate) mod uuid;
 
 /// C's `isspace`. PostgreSQL skips these characters around most values.
 #[inline]

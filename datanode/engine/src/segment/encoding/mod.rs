@@ -6,21 +6,21 @@
 //! Decoders accept any bytes: they return a [`Flaw`] or values, and never panic. No allocation is larger than
 //! [`DECODED_BYTES_MAX`], and at most [`DECODED_PARTS_MAX`] such allocations exist at once.
 
+pub mod bitpack;
+pub mod exceptions;
+pub mod selection;
+pub mod packed;
+pub mod huffman;
 pub mod binned;
 pub mod bitmap;
-pub mod bitpack;
 pub mod bytes;
-pub mod constant;
-pub mod decimal;
-pub mod dictionary;
-pub mod exceptions;
-pub mod huffman;
-pub mod integers;
-pub mod packed;
 pub mod plain;
+pub mod constant;
 pub mod runs;
+pub mod integers;
+pub mod decimal;
 pub mod section;
-pub mod selection;
+pub mod dictionary;
 pub mod split;
 
 use huffman::Codes;
