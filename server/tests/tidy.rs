@@ -157,6 +157,11 @@ const PLANNER_CRATE_LINES_MAX: usize = 25_000;
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
 
+const SQLSTATES: &str = "proto/src/sqlstate.rs";
+
+/// Places that spell SQLSTATEs out: the judge from outside, and the passes that repair DataFusion's names and types.
+const BARE_SQLSTATES: &[&str] = &["jepsen", "planner/logical/src/rewrite", "planner/logical/src/types"];
+
 /// The page that defines the rules of the data path, one heading each.
 const RULES: &str = "docs/protocol.md";
 
@@ -241,6 +246,22 @@ fn cited_rules_are_defined() {
     check_all(|_, source| {
         let unknown = cited_rules(&source.text).filter(|(_, rule)| !defined.contains(rule));
         unknown.map(|(number, rule)| format!("line {number}: {rule} is not in {RULES}")).collect()
+    });
+}
+
+#[test]
+fn sqlstates_have_names() {
+    let table = std::fs::read_to_string(root().join(SQLSTATES)).unwrap();
+    let codes: Vec<&str> = table.lines().filter_map(|line| line.split_once(" = ")?.1.get(..7)).collect();
+    assert!(codes.contains(&"\"42P01\""), "{codes:?}");
+    check_all(|path, source| {
+        let is_test = !path.contains("/src/") || path.contains("tests");
+        if is_test || path == SQLSTATES || BARE_SQLSTATES.iter().any(|place| path.starts_with(place)) {
+            return vec![];
+        }
+        let before_tests = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let bare = codes.iter().filter(|code| code.starts_with('"') && before_tests.contains(**code));
+        bare.map(|code| format!("{code} has a constant in {SQLSTATES}")).collect()
     });
 }
 

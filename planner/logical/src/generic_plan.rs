@@ -149,8 +149,8 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
 pub struct GenericPlanBuilder<'a> {
     parameters: &'a [ScalarValue],
     constants: Vec<Lifted>,
-    /// Indexes of the parameters that are plan parameters.
-    open: Vec<usize>,
+    /// Indexes of the client's parameters that stay without a value in the plan.
+    generic_parameters: Vec<usize>,
     clocks: Mutex<Vec<Clock>>,
 }
 
@@ -193,7 +193,7 @@ impl<'a> GenericPlanBuilder<'a> {
             return None;
         }
         let Lift { lifted, uses, .. } = lift;
-        // A parameter is a plan parameter only if all its uses are comparisons with columns. A NULL is part of the
+        // A client's parameter is generic only if all its uses are comparisons with columns. A NULL is part of the
         // plan, since comparisons with NULL are never true.
         let is_generic = |index: &usize| {
             let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
@@ -202,8 +202,8 @@ impl<'a> GenericPlanBuilder<'a> {
             let is_plain = !value.is_null() && value.data_type() != UNLIMITED;
             compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
-        let open = (0..parameters.len()).filter(is_generic).collect();
-        Some(Self { parameters, constants: lifted, open, clocks: Mutex::default() })
+        let generic_parameters = (0..parameters.len()).filter(is_generic).collect();
+        Some(Self { parameters, constants: lifted, generic_parameters, clocks: Mutex::default() })
     }
 
     /// Types of the placeholders in the tree: first the client's parameters, then the replaced constants.
@@ -222,7 +222,7 @@ impl<'a> GenericPlanBuilder<'a> {
         // Every call gets a plan parameter of its own. The optimizer would take equal calls for a common subexpression
         // and compute it apart from its uses.
         clocks.push(clock);
-        plan_parameter(self.constants.len() + self.open.len() + clocks.len() - 1, clock_field(clock))
+        plan_parameter(self.constants.len() + self.generic_parameters.len() + clocks.len() - 1, clock_field(clock))
     }
 
     /// Replaces the placeholders of an unoptimized plan by typed and numbered plan parameters.
@@ -235,7 +235,7 @@ impl<'a> GenericPlanBuilder<'a> {
             PlanParameter::Constant(lifted.index, readings.get(&number).cloned().unwrap_or(Reading::Text))
         };
         let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
-        plan_parameters.extend(self.open.iter().copied().map(PlanParameter::Parameter));
+        plan_parameters.extend(self.generic_parameters.iter().copied().map(PlanParameter::Parameter));
         let clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
         plan_parameters.extend(clocks.iter().copied().map(PlanParameter::Clock));
         Ok(GenericPlan { plan, plan_parameters, unfit })
@@ -243,7 +243,7 @@ impl<'a> GenericPlanBuilder<'a> {
 
     /// Indexes of the parameters that are plan parameters, counted from 0.
     pub fn generic_parameters(&self) -> &[usize] {
-        &self.open
+        &self.generic_parameters
     }
 
     pub fn generic_constants(&self) -> impl Iterator<Item = usize> {
@@ -321,7 +321,7 @@ impl Found<'_, '_> {
 
     fn parameter(&self, index: usize) -> Expr {
         let value = &self.generic.parameters[index];
-        match self.generic.open.iter().position(|open| *open == index) {
+        match self.generic.generic_parameters.iter().position(|other| *other == index) {
             Some(position) => {
                 let number = self.generic.constants.len() + position;
                 placeholder(number, Field::new("lit", value.data_type(), false))

@@ -141,11 +141,11 @@ impl Session {
         }
         let tree = query.tree()?;
         if plans.has_plans_of(fingerprint) {
-            let open = GenericCatalog::new(&catalog);
-            let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &open);
+            let generic = GenericCatalog::new(&catalog);
+            let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &generic);
             if let Ok((parameters, columns)) = analyse(&planning, &tree, known) {
                 drop(planning);
-                let tables = Tables(open.into_found());
+                let tables = Tables(generic.into_found());
                 let description = Description { tables, parameters: parameters.clone(), columns: columns.clone() };
                 plans.keep_description(fingerprint, known, &environment, &catalog, description);
                 return Ok((parameters, columns));

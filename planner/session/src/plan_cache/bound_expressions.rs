@@ -1,4 +1,4 @@
-//! Binds the plan parameters of physical expressions with values.
+//! Binds the plan parameters of physical expressions to values.
 
 use std::sync::Arc;
 

@@ -50,7 +50,7 @@ pub(crate) struct Asked<'a> {
     pub base: &'a SessionState,
 }
 
-/// The constants and parameters of a text that are plan parameters of its plan.
+/// The constants and parameters of a text that become plan parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     constants: BTreeSet<usize>,
