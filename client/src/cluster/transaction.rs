@@ -422,6 +422,25 @@ impl Transaction {
         self.failed.get_or_insert(refusal);
     }
 
+    /// Fails if the holder has aborted the transaction (R13). A holder that does not answer proves nothing.
+    pub async fn check_not_aborted(&self) -> Result<(), Refusal> {
+        let view = self.inner.cluster.catalog.current();
+        let Some(Ok(to)) = self.holder.map(|holder| route(&view, holder)) else { return Ok(()) };
+        let request = wire::OutcomeRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: to.version.0,
+            holder: Some(to.chunk),
+            transaction: Some(wire_transaction(self.id)),
+            snapshot: 0,
+        };
+        match self.inner.cluster.outcome(to.node, request, Instant::now() + RENEW_EVERY).await {
+            Ok(answer) if answer.state() == wire::OutcomeState::Aborted => {
+                Err(Refusal::Aborted("by its decision holder".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Rolls back to the state before a command: removes the rows staged since, and clears a refusal since then.
     ///
     /// # Errors

@@ -303,6 +303,7 @@ impl<D: Disk> Shard<D> {
                 state.replica.check(scan.epoch)?;
             }
             state.replica.check_history(scan.snapshot)?;
+            state.replica.check_reader(scan.own)?;
         }
         Ok(chunk)
     }

@@ -1,8 +1,9 @@
-//! Locks on keys and rows whose chunk gets a new primary while their transaction commits (R21).
+//! Locks on keys and rows whose chunk gets a new primary while their transaction commits (R21), and
+//! transactions that lose their rows while their gateway is silent (R13).
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Sql, meridian, sqlstate_of};
+use crate::common::{Cluster, Sql, meridian, sqlstate_of, until};
 
 fn cluster_with_two_copies() -> Cluster {
     let (mut cluster, flags) = (Cluster::start(0, 0), ["--set", "cluster.dead_after=8s"]);
@@ -84,4 +85,33 @@ async fn locks_outlast_their_primary_until_the_decision() {
     assert_ne!((inserted.as_str(), deleted_too.as_str()), ("done", "done"));
     let orphans = format!("SELECT count(*) FROM {child} WHERE p NOT IN (SELECT id FROM parent)");
     assert_eq!(sql.one(&orphans).await, "0");
+}
+
+#[tokio::test]
+async fn a_transaction_that_was_aborted_for_its_silence_never_misses_its_own_rows() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.wait_voters(3);
+    let paused = &cluster.access[(cluster.leader() + 1) % 3];
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (p int REFERENCES parent)").await;
+    let statements = [
+        "SELECT count(*) FROM parent",
+        "SELECT id FROM parent ORDER BY id LIMIT 9",
+        "INSERT INTO child VALUES (2)",
+        "DELETE FROM parent WHERE id = 3",
+    ];
+    let mut sessions = Vec::new();
+    for id in 0..statements.len() {
+        sessions.push(paused.connect().await);
+        sessions[id].run(&format!("BEGIN; INSERT INTO parent VALUES ({id}); TABLE parent")).await;
+    }
+    paused.signal(Signal::SIGSTOP);
+    let aborts = || cluster.data[0].log().matches("aborted a transaction whose gateway is silent").count();
+    until("all transactions are aborted", || aborts() == statements.len()).await;
+    paused.signal(Signal::SIGCONT);
+
+    for (session, statement) in sessions.iter().zip(statements) {
+        assert_eq!(state(session, statement).await, "40001", "{statement}");
+    }
+    cluster.assert_no_panic();
 }

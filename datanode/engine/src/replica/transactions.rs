@@ -1,7 +1,7 @@
 //! The primary's answers to writers, coordinators and readers. Each looks at the acknowledged state and at the pending
 //! records; an answer that depends on a pending record waits for it.
 
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use super::Replica;
 use super::planted::{Bug, is_planted};
@@ -217,6 +217,15 @@ impl Replica {
             return Ok(());
         }
         Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
+    }
+
+    /// Refuses a read of a transaction that was aborted here. It would miss its own writes (R13).
+    pub fn check_reader(&self, own: Option<(TransactionId, CommandId)>) -> Result<(), Refusal> {
+        let is_aborted = |id| self.state.ended.get(id).is_some_and(|ended| ended.commit.is_none());
+        match &own {
+            Some((id, _)) if is_aborted(id) => Err(Refusal::Aborted(format!("transaction {id} was aborted"))),
+            _ => Ok(()),
+        }
     }
 
     /// All undecided transactions with acknowledged rows here, each with its holder.

@@ -171,6 +171,13 @@ impl<D: Disk> SortedStream<D> {
     /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
     /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+        let next = self.advance().await;
+        // An abort takes back the reader's deletions at once, also in the middle of a scan.
+        let mut readers = self.reading.parts.iter().filter(|part| part.view.own.is_some());
+        readers.find_map(|part| part.chunk.state.borrow().replica.check_reader(part.view.own).err()).map(Err).or(next)
+    }
+
+    async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
             breathe_reading().await;

@@ -137,6 +137,12 @@ impl<D: Disk> ScanStream<D> {
     /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
     /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+        let next = self.advance().await;
+        // An abort takes back the reader's deletions at once, also in the middle of a scan.
+        self.chunk.state.borrow().replica.check_reader(self.view.own).err().map(Err).or(next)
+    }
+
+    async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
             breathe_reading().await;

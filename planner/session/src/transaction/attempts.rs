@@ -25,6 +25,8 @@ use crate::stream::cancellable;
 
 /// Most attempts of a statement. Each writer of a contended row may win before this one does.
 const ATTEMPTS_MAX: u32 = 500;
+/// Attempts after which the holder is asked whether the transaction still lives. Most conflicts end sooner.
+const ATTEMPTS_PER_QUESTION: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Longest wait for a claim by a transaction that others may wait for, where no lock shows the wait to the search for
 /// deadlocks.
@@ -170,6 +172,12 @@ impl Session {
 
     /// Waits until no table of the statement is claimed by another transaction.
     async fn wait_for_turn(&mut self, attempts: u32) -> Result<(), SqlError> {
+        // A transaction that was aborted meets its conflict in every attempt.
+        if attempts.is_multiple_of(ATTEMPTS_PER_QUESTION)
+            && let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut())
+        {
+            writes.check_not_aborted().await?;
+        }
         // The first conflicts have mostly waited for a lock already.
         if attempts > 8 {
             tokio::time::sleep(PAUSE_MAX.min(Duration::from_millis((attempts / 8).into()))).await;

@@ -84,6 +84,22 @@ fn an_aborted_stage_is_never_seen() {
 }
 
 #[test]
+fn an_aborted_transaction_reads_nothing_instead_of_missing_its_writes() {
+    run(async {
+        let (_, shard) = open_simulated(1).await;
+        shard.write(write(1, 0..5)).await.unwrap();
+        shard.write(stage(2, 0, OTHER, 5..8)).await.unwrap();
+        let own = || Scan { own: Some((id(2), CommandId(1))), ..scan_at(50) };
+        assert_eq!(scanned(&shard, own()).await.unwrap().0, up_to(8));
+        let mut begun = shard.scan(own()).unwrap();
+        shard.resolve(resolve(2, None)).await.unwrap();
+        assert!(matches!(begun.next().await, Some(Err(Refusal::Aborted(_)))));
+        assert!(matches!(scanned(&shard, own()).await, Err(Refusal::Aborted(_))));
+        assert_eq!(values_at(&shard, 50).await, up_to(5));
+    });
+}
+
+#[test]
 fn a_reader_asks_for_foreign_stages_and_brings_what_it_learned() {
     run(async {
         let (_, shard) = open_simulated(1).await;

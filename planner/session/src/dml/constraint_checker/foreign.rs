@@ -255,8 +255,8 @@ impl ConstraintChecker {
         cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
     }
 
-    /// Replaces rows by others, and enforces all constraints. `snapshot` is the snapshot at which the old rows were
-    /// read. If they were changed since, the call fails with a conflict.
+    /// Replaces rows by others, and enforces all constraints. The old rows were read at `snapshot`.
+    /// If they were changed since, the call fails with a conflict.
     pub(crate) async fn apply(
         &mut self,
         table: &Arc<Table>,
