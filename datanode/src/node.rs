@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{join_all, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
@@ -127,7 +127,12 @@ pub struct DataNode {
 
 impl DataNode {
     /// Starts the node. Returns when it can serve: its logs are replayed and the catalog knows its incarnation.
-    pub async fn start(mut options: DataNodeOptions) -> Result<Self, DataNodeError> {
+    pub fn start(options: DataNodeOptions) -> BoxFuture<'static, Result<Self, DataNodeError>> {
+        // An `async fn` would be compiled in the crate that awaits it, and with it all of the node's tasks.
+        Box::pin(Self::open(options))
+    }
+
+    async fn open(mut options: DataNodeOptions) -> Result<Self, DataNodeError> {
         probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
         let seen = seen::read(folder.path())?;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_client::cluster::{Channels, LocalMember};
 use meridian_proto::wire::meta_server::MetaServer;
@@ -115,7 +116,12 @@ impl Member {
     ///
     /// # Errors
     /// When the folder is in use, damaged, or of a newer format.
-    pub async fn start(options: MemberOptions) -> Result<Self, MetaError> {
+    pub fn start(options: MemberOptions) -> BoxFuture<'static, Result<Self, MetaError>> {
+        // An `async fn` would be compiled in the crate that awaits it, and with it all of Raft.
+        Box::pin(Self::open(options))
+    }
+
+    async fn open(options: MemberOptions) -> Result<Self, MetaError> {
         let folder = options.directory.join("meta");
         std::fs::create_dir_all(&folder).map_err(|source| io_error("create", &folder, source))?;
         let lock = lock(&folder).await?;

@@ -1,5 +1,7 @@
 //! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
 //! statements through a session, one at a time.
+//!
+//! Public methods return boxed futures. An `async fn` is compiled in the crate that awaits it, with all that it awaits.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,6 +11,7 @@ use std::time::Duration;
 use datafusion::catalog::TableProvider;
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 use meridian_pgtypes::{Encoding, Format};
 use meridian_planner_base::activity::{Kept, KeptKind, Link, Present};
 use meridian_planner_base::error::SqlError;
@@ -196,38 +199,45 @@ impl Session {
     }
 
     /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
-    pub async fn prepare(
-        &mut self,
+    pub fn prepare<'a>(
+        &'a mut self,
         statement: Statement,
-        parameter_types: &[Option<SqlType>],
-    ) -> Result<Prepared, SqlError> {
-        self.check_not_failed(&statement)?;
-        let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
-        Ok(Prepared { statement, parameters, columns })
+        parameter_types: &'a [Option<SqlType>],
+    ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
+        Box::pin(async move {
+            self.check_not_failed(&statement)?;
+            let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
+            Ok(Prepared { statement, parameters, columns })
+        })
     }
 
     /// Executes a statement. The returned rows must be read before the next call.
-    pub async fn execute(
-        &mut self,
-        prepared: &Prepared,
+    pub fn execute<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
         cancel: CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        self.check_not_failed(&prepared.statement)?;
-        if parameters.len() != prepared.parameters.len() {
-            let (given, wanted) = (parameters.len(), prepared.parameters.len());
-            let message = format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
-            return Err(SqlError::new(PROTOCOL_VIOLATION, message));
-        }
-        let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
-        self.conclude(&prepared.statement, outcome)
+    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+        Box::pin(async move {
+            self.check_not_failed(&prepared.statement)?;
+            if parameters.len() != prepared.parameters.len() {
+                let (given, wanted) = (parameters.len(), prepared.parameters.len());
+                let message =
+                    format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
+                return Err(SqlError::new(PROTOCOL_VIOLATION, message));
+            }
+            let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
+            self.conclude(&prepared.statement, outcome)
+        })
     }
 
     /// Prepares and executes a statement with a single timestamp, for the simple protocol.
-    pub async fn run(&mut self, statement: Statement, cancel: CancellationToken) -> Result<Outcome, SqlError> {
-        self.check_not_failed(&statement)?;
-        let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
-        self.conclude(&statement, outcome)
+    pub fn run(&mut self, statement: Statement, cancel: CancellationToken) -> BoxFuture<'_, Result<Outcome, SqlError>> {
+        Box::pin(async move {
+            self.check_not_failed(&statement)?;
+            let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
+            self.conclude(&statement, outcome)
+        })
     }
 
     fn conclude(&self, statement: &Statement, outcome: Result<Outcome, SqlError>) -> Result<Outcome, SqlError> {
@@ -319,12 +329,14 @@ impl Session {
     }
 
     /// Ends the session. An open transaction is aborted.
-    pub async fn close(mut self) {
-        self.copy = None;
-        self.rollback().await;
-        self.gateway.locks.end(self.pid, false);
-        self.gateway.table_locks.end(self.pid);
-        self.gateway.sequences.end_session(self.pid);
+    pub fn close(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.copy = None;
+            self.rollback().await;
+            self.gateway.locks.end(self.pid, false);
+            self.gateway.table_locks.end(self.pid);
+            self.gateway.sequences.end_session(self.pid);
+        })
     }
 
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything

@@ -12,6 +12,7 @@ mod attempts;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -51,38 +52,42 @@ impl Session {
     }
 
     /// Ends an implicit transaction; fails if the commit does. Has no effect inside BEGIN.
-    pub async fn end_implicit(&mut self, commit: bool) -> Result<(), SqlError> {
-        if self.transaction.as_ref().is_none_or(OpenTransaction::is_block) {
-            return Ok(());
-        }
-        if commit {
-            return self.commit().await;
-        }
-        self.rollback().await;
-        Ok(())
+    pub fn end_implicit(&mut self, commit: bool) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            if self.transaction.as_ref().is_none_or(OpenTransaction::is_block) {
+                return Ok(());
+            }
+            if commit {
+                return self.commit().await;
+            }
+            self.rollback().await;
+            Ok(())
+        })
     }
 
     /// Handles an error of a statement. An explicit transaction becomes failed, an implicit one is rolled back.
-    pub async fn on_error(&mut self) {
-        self.copy = None;
-        self.results.clear();
-        self.code.reset();
-        if let Some(open) = &mut self.transaction {
-            open.drop_statement();
-        }
-        match &mut self.transaction {
-            // ROLLBACK TO may need the transaction's whole state.
-            Some(open) if !open.savepoints.is_empty() => open.health = Health::Failed,
-            Some(open) if open.is_block() => {
-                open.health = Health::Failed;
-                self.cursors.end(false);
-                // Nothing can be committed any more, so others need not wait for the ROLLBACK.
-                open.discard(&self.gateway).await;
+    pub fn on_error(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.copy = None;
+            self.results.clear();
+            self.code.reset();
+            if let Some(open) = &mut self.transaction {
+                open.drop_statement();
             }
-            Some(_) => self.rollback().await,
-            None => {}
-        }
-        self.unlock_after_error().await;
+            match &mut self.transaction {
+                // ROLLBACK TO may need the transaction's whole state.
+                Some(open) if !open.savepoints.is_empty() => open.health = Health::Failed,
+                Some(open) if open.is_block() => {
+                    open.health = Health::Failed;
+                    self.cursors.end(false);
+                    // Nothing can be committed any more, so others need not wait for the ROLLBACK.
+                    open.discard(&self.gateway).await;
+                }
+                Some(_) => self.rollback().await,
+                None => {}
+            }
+            self.unlock_after_error().await;
+        })
     }
 
     pub(crate) fn check_not_failed(&self, statement: &Statement) -> Result<(), SqlError> {

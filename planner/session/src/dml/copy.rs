@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, Outcome};
@@ -71,28 +72,34 @@ impl Session {
     }
 
     /// Writes a batch of rows, which have the columns that the client announced.
-    pub async fn copy_batch(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
-        let mut copy = self.copy.take().ok_or_else(no_copy)?;
-        let rows = copy.maker.complete(batch.columns(), batch.num_rows());
-        if let Err(error) = async { self.send(&mut copy.writer, rows?).await }.await {
-            return self.undo_firing().await.and(Err(error));
-        }
-        self.copy = Some(copy);
-        Ok(())
+    pub fn copy_batch(&mut self, batch: RecordBatch) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            let mut copy = self.copy.take().ok_or_else(no_copy)?;
+            let rows = copy.maker.complete(batch.columns(), batch.num_rows());
+            if let Err(error) = async { self.send(&mut copy.writer, rows?).await }.await {
+                return self.undo_firing().await.and(Err(error));
+            }
+            self.copy = Some(copy);
+            Ok(())
+        })
     }
 
     /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
-    pub async fn copy_finish(&mut self) -> Result<u64, SqlError> {
-        let copy = self.copy.take().ok_or_else(no_copy)?;
-        let finished = self.finish(copy.writer).await;
-        self.end_statement(finished).await
+    pub fn copy_finish(&mut self) -> BoxFuture<'_, Result<u64, SqlError>> {
+        Box::pin(async move {
+            let copy = self.copy.take().ok_or_else(no_copy)?;
+            let finished = self.finish(copy.writer).await;
+            self.end_statement(finished).await
+        })
     }
 
     /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
-    pub async fn copy_abort(&mut self, reason: &str) -> SqlError {
-        // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
-        self.copy = None;
-        SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
+    pub fn copy_abort<'a>(&'a mut self, reason: &'a str) -> BoxFuture<'a, SqlError> {
+        Box::pin(async move {
+            // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
+            self.copy = None;
+            SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
+        })
     }
 
     pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::panics::caught;
 use meridian_planner_catalog::statement_catalog::NamedTables;
@@ -32,22 +33,24 @@ impl Session {
 
     /// Executes a statement once for each set of values in `parameters`. Returns the number of rows that each
     /// execution has written; `None` if nothing was done.
-    pub async fn execute_batch(
-        &mut self,
-        prepared: &Prepared,
-        parameters: &[ScalarValue],
+    pub fn execute_batch<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
+        parameters: &'a [ScalarValue],
         cancel: CancellationToken,
-    ) -> Result<Option<Vec<usize>>, SqlError> {
-        let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
-        self.end_run(false).await?;
-        if !self.keeps_snapshot() {
-            self.named = NamedTables::default();
-        }
-        let mark = self.open_mut()?.mark();
-        match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
-            Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => self.go_back(mark).await.map(|()| None),
-            result => result,
-        }
+    ) -> BoxFuture<'a, Result<Option<Vec<usize>>, SqlError>> {
+        Box::pin(async move {
+            let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
+            self.end_run(false).await?;
+            if !self.keeps_snapshot() {
+                self.named = NamedTables::default();
+            }
+            let mark = self.open_mut()?.mark();
+            match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
+                Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => self.go_back(mark).await.map(|()| None),
+                result => result,
+            }
+        })
     }
 
     /// `width` is the number of parameters of one execution.

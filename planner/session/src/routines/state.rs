@@ -223,7 +223,7 @@ impl Session {
             self.code.cache = Cache::default();
         }
         if std::mem::take(&mut self.code.running).owns_transaction {
-            Box::pin(self.end_implicit(result.is_ok())).await?;
+            self.end_implicit(result.is_ok()).await?;
         }
         result
     }
