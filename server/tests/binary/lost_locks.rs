@@ -115,3 +115,43 @@ async fn a_transaction_that_was_aborted_for_its_silence_never_misses_its_own_row
     }
     cluster.assert_no_panic();
 }
+
+#[tokio::test]
+async fn a_transaction_without_rows_cannot_commit_after_it_lost_its_locks() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.wait_voters(3);
+    let leader = cluster.leader();
+    let (sql, paused) = (cluster.access[leader].connect().await, &cluster.access[(leader + 1) % 3]);
+    sql.run(
+        "CREATE TABLE flags (id int PRIMARY KEY, keep bool); INSERT INTO flags SELECT generate_series(0, 3), false",
+    )
+    .await;
+    sql.run("CREATE TABLE h (t int NOT NULL); SELECT create_hypertable('h', 't', chunk_time_interval => 10)").await;
+    sql.run("CREATE TABLE plain (v int); INSERT INTO h VALUES (1); INSERT INTO plain VALUES (1)").await;
+    let endings = ["SELECT 1", "SELECT drop_chunks('h', older_than => 10)", "DROP TABLE plain"];
+    let mut sessions = Vec::new();
+    for id in 0..endings.len() {
+        sessions.push(paused.connect().await);
+        sessions[id].run(&format!("BEGIN; SELECT keep FROM flags WHERE id = {id} FOR UPDATE")).await;
+    }
+    let locker = paused.connect().await;
+    sql.run("CREATE TABLE locked (v int)").await;
+    locker.run("BEGIN; LOCK TABLE locked IN ROW EXCLUSIVE MODE").await;
+    paused.signal(Signal::SIGSTOP);
+    sql.run("UPDATE flags SET keep = true").await;
+    sql.run("BEGIN; LOCK TABLE locked; COMMIT").await;
+    paused.signal(Signal::SIGCONT);
+
+    for (session, ending) in sessions.iter().zip(endings) {
+        assert_eq!(state(session, &format!("{ending}; COMMIT")).await, "40001", "{ending}");
+    }
+    assert_eq!(state(&locker, "COMMIT").await, "57P01");
+    assert_eq!(sql.one("SELECT (SELECT count(*) FROM h), (SELECT count(*) FROM plain)").await, "1|1");
+
+    // With their locks, the same transactions commit.
+    for ending in endings.into_iter().chain(["DROP TABLE flags"]) {
+        sql.run(&format!("BEGIN; SELECT keep FROM flags FOR UPDATE; {ending}; COMMIT")).await;
+    }
+    assert_eq!(sql.one("SELECT count(*) FROM h").await, "0");
+    cluster.assert_no_panic();
+}

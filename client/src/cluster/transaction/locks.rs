@@ -197,10 +197,18 @@ impl Transaction {
         self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
     }
 
-    /// Makes sure that the locks last until the decision.
+    /// Whether the transaction has locked keys or rows.
+    #[must_use]
+    pub fn relies_on_locks(&self) -> bool {
+        !self.held.relied_on.is_empty()
+    }
+
+    /// Makes sure that the locks last until the decision. Without a decision they must have lasted until now.
     pub(super) async fn confirm_locks(&mut self) -> Result<(), Refusal> {
-        if !matches!(self.core.end(), End::Decide(_)) {
-            return Ok(());
+        match self.core.end() {
+            End::Decide(_) => {}
+            End::Nothing if self.relies_on_locks() => return self.confirm_old_locks().await,
+            End::Nothing | End::Committed(_) => return Ok(()),
         }
         self.start_traces().await?;
         let confirmed = self.confirm_old_locks().await;

@@ -142,6 +142,9 @@ impl Transaction {
     /// Returns once the DDL is applied, with the decision about the rows if there are any.
     async fn decide_with(&mut self, oid: u32, commands: Vec<Command>) -> Result<Option<(Decide, Ts)>, Refusal> {
         self.settle().await?;
+        // R21: the DDL relies on locked rows as a write would, so it needs their traces and a decision.
+        self.start_traces().await?;
+        self.settle().await?;
         self.confirm_locks().await?;
         let End::Decide(mut decide) = self.core.end() else {
             return self.inner.step(oid, WorkspaceStep::Prepare { commands, stages: None }).await.map(|_| None);

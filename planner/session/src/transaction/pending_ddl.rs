@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, OwnWorkspace, Transaction};
+use meridian_client::cluster::{CatalogView, OwnWorkspace};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::without_hidden;
@@ -189,11 +189,13 @@ impl Session {
         Ok(())
     }
 
-    /// Gives a transaction with DDL and rows the workspace that joins them in one commit.
+    /// Gives a transaction with DDL and written or locked rows the workspace that joins them in one commit.
     pub(crate) async fn prepare_workspace(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
         let open = self.open_mut()?;
-        if open.ddl.is_empty() || !open.writes.as_ref().is_some_and(Transaction::has_writes) {
+        if open.ddl.is_empty()
+            || !open.writes.as_ref().is_some_and(|writes| writes.has_writes() || writes.relies_on_locks())
+        {
             return Ok(());
         }
         // A seal may end while the decision is awaited. A claim keeps its table empty.

@@ -290,6 +290,11 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let wait = if lock.waits { self.lock_wait() } else { LockWait::No };
+        // R32: only a workspace shows the session that its node was taken for dead, and its locks with it. A dump
+        // must work without a change of the catalog, and its snapshot protects it.
+        if lock.mode != LockMode::AccessShare {
+            self.workspace().await?;
+        }
         let turn = match lock.mode.is_strong() {
             true => self.acquire(&[table], lock.mode, wait, cancel).await?,
             false => cancellable(cancel, self.gateway.table_locks.take(self.pid, table, lock.mode, wait)).await?,
