@@ -1,5 +1,5 @@
-//! From a text to a [`statement::Statement`]. `parse` tells the statements apart, and `statements` has a parser for each
-//! family. Queries and expressions stay sqlparser's trees. This crate knows no catalog and no plan.
+//! From a text to a [`statement::Statement`]. `parse` tells the statements apart, and `statements` has a parser for
+//! each family. Queries and expressions stay sqlparser's trees. This crate knows no catalog and no plan.
 //!
 //! Modules in order; each uses only those above it.
 
