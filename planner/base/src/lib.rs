@@ -1,5 +1,5 @@
-//! What all parts of the planner stand on: errors, results, settings, and the state that the sessions of an access node
-//! share, such as locks and sequences. This crate knows no statement and no plan.
+//! The planner's lowest layer: errors, results, settings, and the state that the sessions of an access node share,
+//! such as locks and sequences. This crate knows no statement and no plan.
 //!
 //! Modules in order; each uses only those above it.
 

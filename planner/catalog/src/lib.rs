@@ -1,6 +1,6 @@
-//! What a statement can name: tables, views, routines, PostgreSQL's `system` catalogs, and the functions and views of
-//! `timescale`. All hang on one `statement_catalog`, which `providers` hands to the planning of a query. This crate
-//! knows no session.
+//! The objects that a statement can name: tables, views, routines, PostgreSQL's `system` catalogs, and the functions
+//! and views of `timescale`. All hang on one `statement_catalog`, which `providers` hands to the planning of a query.
+//! This crate knows no session.
 //!
 //! Modules in order; each uses only those above it.
 

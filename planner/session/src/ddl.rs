@@ -1,4 +1,4 @@
-//! What all DDL shares: the schema of a new object, names that are taken or missing, and proposals to the catalog.
+//! DDL statements, and their shared steps: IF EXISTS, checks of expressions, and proposals to the catalog.
 
 pub(crate) mod constraints;
 mod dependents;

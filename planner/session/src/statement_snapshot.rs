@@ -1,4 +1,4 @@
-//! What a statement reads by, and how long it waits for the meta group to get that.
+//! A statement's snapshot, and the time limit for getting it from the meta group.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -42,7 +42,7 @@ pub(crate) struct InsertRun {
     held_bytes: usize,
 }
 
-/// What a transaction knows of its latest INSERTs.
+/// The state of a transaction's latest INSERTs.
 #[derive(Default)]
 pub(crate) struct Inserts {
     /// Rows of consecutive INSERTs that are not sent yet.

@@ -47,7 +47,7 @@ pub(crate) struct OpenTransaction {
     replaced: Option<Replaced>,
 }
 
-/// What ends a transaction.
+/// The extent of a transaction, named by the event that ends it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// The end of its only statement, which needs several steps.

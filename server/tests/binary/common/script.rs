@@ -7,7 +7,7 @@
 use super::twins::Answer;
 use super::{Sql, Twins, error_of, sqlstate_of};
 
-/// Who says what the right answers are, beside the file.
+/// The source of right answers, beside those that the file states.
 #[derive(Clone, Copy)]
 pub enum Judge<'a> {
     Nobody(&'a Sql),
