@@ -22,6 +22,7 @@ use crate::string_budget::{check_spread, column_of};
 pub(crate) enum Kind {
     Text,
     Bool,
+    SmallInt,
     Integer,
     BigInt,
     Real,
@@ -46,7 +47,7 @@ pub(crate) enum Kind {
     Bytes,
     /// text[]
     Texts,
-    /// jsonb, kept as text in normal form. The planner converts arguments to it: see [`json_places`].
+    /// jsonb, kept as text in normal form. The binder converts arguments to it.
     Jsonb,
     /// jsonb[]
     Jsonbs,
@@ -108,6 +109,7 @@ impl Kind {
         Some(match self {
             Self::Text => DataType::Utf8,
             Self::Bool => DataType::Boolean,
+            Self::SmallInt => DataType::Int16,
             Self::Integer => DataType::Int32,
             Self::BigInt => DataType::Int64,
             Self::Real => DataType::Float32,
@@ -153,6 +155,7 @@ impl Kind {
         let fits = match self {
             Self::Text | Self::Jsonb => data_type.is_string(),
             Self::Bool => *data_type == DataType::Boolean,
+            Self::SmallInt => *data_type == DataType::Int16,
             Self::Integer => data_type.is_integer() && *data_type != DataType::Int64,
             Self::BigInt => data_type.is_integer(),
             Self::Real => *data_type == DataType::Float32,
@@ -312,30 +315,6 @@ impl ScalarUDFImpl for Function {
         }
         Ok(ColumnarValue::Array(result))
     }
-}
-
-/// Positions of the arguments that `function` takes as jsonb, for a call with these types. DataFusion cannot
-/// distinguish jsonb from text, so the planner checks and converts them.
-#[must_use]
-pub fn json_places(function: &ScalarUDF, types: &[DataType]) -> Vec<usize> {
-    places(function, types, |kind, _| kind == Kind::Jsonb)
-}
-
-/// Positions at which the function takes a text[] and gets a text, which must be a literal.
-#[must_use]
-pub fn array_places(function: &ScalarUDF, types: &[DataType]) -> Vec<usize> {
-    places(function, types, |kind, data_type| kind == Kind::Texts && data_type.is_string())
-}
-
-fn places(function: &ScalarUDF, types: &[DataType], is_wanted: fn(Kind, &DataType) -> bool) -> Vec<usize> {
-    let form = function.inner().downcast_ref::<Function>().and_then(|function| function.form(types));
-    let Some((form, _)) = form else { return Vec::new() };
-    let kinds = form.takes.iter().chain(form.takes.last().into_iter().cycle());
-    (0..types.len())
-        .zip(kinds)
-        .filter(|(place, kind)| is_wanted(**kind, &types[*place]))
-        .map(|(place, _)| place)
-        .collect()
 }
 
 /// The texts of a column.

@@ -21,7 +21,6 @@ pub mod toolkit;
 
 pub use aggregate::moving::over_moving_frame;
 pub use array::bounded;
-pub use form::{array_places, json_places};
 pub use number::{arithmetic, numerics};
 pub use text::quoting::quote_identifier;
 pub use text::texts;

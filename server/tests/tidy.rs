@@ -17,10 +17,20 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("planner/pgtypes", &["proto"]),
     ("planner/base", &["client", "fragment", "hyperfunctions", "pgtypes", "proto"]),
     ("planner/syntax", &["hyperfunctions", "pgtypes", "planner-base", "proto"]),
+    ("planner/binder", &["hyperfunctions", "pgtypes", "planner-base", "planner-syntax", "proto"]),
     ("planner/physical", &["client", "fragment", "planner-base", "proto"]),
     (
         "planner/logical",
-        &["client", "fragment", "hyperfunctions", "pgtypes", "planner-base", "planner-syntax", "proto"],
+        &[
+            "client",
+            "fragment",
+            "hyperfunctions",
+            "pgtypes",
+            "planner-base",
+            "planner-binder",
+            "planner-syntax",
+            "proto",
+        ],
     ),
     (
         "planner/catalog",
@@ -29,6 +39,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "hyperfunctions",
             "pgtypes",
             "planner-base",
+            "planner-binder",
             "planner-logical",
             "planner-physical",
             "planner-syntax",
@@ -43,6 +54,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "hyperfunctions",
             "pgtypes",
             "planner-base",
+            "planner-binder",
             "planner-catalog",
             "planner-logical",
             "planner-physical",
@@ -137,9 +149,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("benches/src", &["drivers", "ingest", "reader"]),
     ("datanode/engine/src/shard", &["budget", "unread"]),
     ("planner/catalog/src", &["system", "timescale"]),
-    ("planner/logical/src", &["functions", "gap_filling", "generic_plan", "plan", "rewrite", "rules", "types"]),
     ("planner/session/src/ddl", &["alter_column", "create_table", "dependents", "objects"]),
-    ("planner/session/src/dml", &["constraint_checker", "insert", "rows", "table_writer", "update_delete", "values"]),
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
@@ -159,8 +169,8 @@ const COLUMNS_MAX: usize = 120;
 
 const SQLSTATES: &str = "proto/src/sqlstate.rs";
 
-/// Places that spell SQLSTATEs out: the judge from outside, and the passes that repair DataFusion's names and types.
-const BARE_SQLSTATES: &[&str] = &["jepsen", "planner/logical/src/rewrite", "planner/logical/src/types"];
+/// Places that spell SQLSTATEs out: the judge from outside.
+const BARE_SQLSTATES: &[&str] = &["jepsen"];
 
 /// The page that defines the rules of the data path, one heading each.
 const RULES: &str = "docs/protocol.md";

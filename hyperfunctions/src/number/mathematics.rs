@@ -1,4 +1,4 @@
-//! Roots, logarithms, powers and angles of double precision numbers, and the square root of numerics. They fail in the
+//! Roots, logarithms, powers and angles of double precision numbers, and their forms for numerics. They fail in the
 //! same cases as PostgreSQL's (float.c): for arguments without a defined result, and for results that are too large or
 //! too small for a double.
 
@@ -17,7 +17,7 @@ use meridian_proto::sqlstate::{
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms};
 use crate::number::numerics;
-use crate::number::powers::whole_powers;
+use crate::number::powers::{self, rows};
 
 /// PostgreSQL's SQLSTATE and message.
 type Fault = (&'static str, &'static str);
@@ -28,38 +28,46 @@ const UNDERFLOW: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: under
 const OUT_OF_RANGE: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range");
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{Double, Exact, Fractional, Unlimited};
     macro_rules! of_one {
         ($function:expr) => {{
-            static FORMS: &[Form] = &[Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, $function))];
+            static FORMS: &[Form] = &[Form::new(&[Double], Double, |columns| each(columns, $function))];
+            FORMS
+        }};
+        ($function:expr, $exact:expr) => {{
+            static FORMS: &[Form] = &[
+                Form::new(&[Fractional], Unlimited, |columns| rows(columns, $exact)),
+                Form::new(&[Double], Double, |columns| each(columns, $function)),
+            ];
             FORMS
         }};
     }
     macro_rules! of_two {
         ($function:expr) => {{
-            static FORMS: &[Form] =
-                &[Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, $function))];
+            static FORMS: &[Form] = &[Form::new(&[Double, Double], Double, |columns| pairs(columns, $function))];
             FORMS
         }};
     }
     static LOG: &[Form] = &[
-        Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, common_logarithm)),
-        Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, logarithm)),
+        Form::new(&[Fractional], Unlimited, |columns| rows(columns, powers::common_logarithm)),
+        Form::new(&[Exact, Exact], Unlimited, |columns| rows(columns, powers::logarithm)),
+        Form::new(&[Double], Double, |columns| each(columns, common_logarithm)),
+        Form::new(&[Double, Double], Double, |columns| pairs(columns, logarithm)),
     ];
     static POWER: &[Form] = &[
-        Form::new(&[Kind::Fractional, Kind::BigInt], Kind::Unlimited, whole_powers),
-        Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, power)),
+        Form::new(&[Fractional, Exact], Unlimited, |columns| rows(columns, powers::power)),
+        Form::new(&[Exact, Fractional], Unlimited, |columns| rows(columns, powers::power)),
+        Form::new(&[Double, Double], Double, |columns| pairs(columns, power)),
     ];
     static SQRT: &[Form] = &[
-        Form::new(&[Kind::Fractional], Kind::Unlimited, |columns| {
-            numerics::each(&columns[0], |value| value.square_root())
-        }),
-        Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, square_root)),
+        Form::new(&[Fractional], Unlimited, |columns| numerics::each(&columns[0], |value| value.square_root())),
+        Form::new(&[Double], Double, |columns| each(columns, square_root)),
     ];
     of_forms(&[
         ("sqrt", SQRT),
-        ("exp", of_one!(exponential)),
-        ("ln", of_one!(|value| defined_logarithm(value).map(f64::ln))),
-        ("log10", of_one!(common_logarithm)),
+        ("exp", of_one!(exponential, powers::exponential)),
+        ("ln", of_one!(|value| defined_logarithm(value).map(f64::ln), powers::natural_logarithm)),
+        ("log10", of_one!(common_logarithm, powers::common_logarithm)),
         ("log", LOG),
         ("power", POWER),
         ("pow", POWER),

@@ -4,11 +4,14 @@
 
 pub mod arithmetic;
 pub mod numerics;
+mod approximations;
 mod powers;
 pub(crate) mod mathematics;
 pub(crate) mod numbers;
 pub(crate) mod rounding;
+mod scales;
 pub(crate) mod sizes;
+mod variances;
 pub(crate) mod width_bucket;
 
 use std::sync::Arc;
@@ -22,7 +25,9 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         mathematics::functions(),
         numbers::functions(),
         rounding::functions(),
+        scales::functions(),
         sizes::functions(),
+        variances::functions(),
         width_bucket::functions(),
     ]
     .concat()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
 use arrow::datatypes::{
-    ArrowPrimitiveType, DataType, Decimal128Type, Decimal256Type, Float64Type, Int32Type, Int64Type, i256,
+    ArrowPrimitiveType, DataType, Decimal128Type, Decimal256Type, Float64Type, Int16Type, Int32Type, Int64Type, i256,
 };
 use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
@@ -54,6 +54,9 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     ];
     static FACTORIAL: &[Form] = &[Form::new(&[BigInt], Whole, factorials)];
     static NOT: &[Form] = &[
+        Form::new(&[Kind::SmallInt], Kind::SmallInt, |columns| {
+            Ok(Arc::new(columns[0].as_primitive::<Int16Type>().unary::<_, Int16Type>(|value| !value)))
+        }),
         Form::new(&[Integer], Integer, |columns| {
             Ok(Arc::new(columns[0].as_primitive::<Int32Type>().unary::<_, Int32Type>(|value| !value)))
         }),

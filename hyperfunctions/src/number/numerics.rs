@@ -5,11 +5,11 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, LargeBinaryArray, LargeBinaryBuilder, ListArray};
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Int16Type, Int32Type, Int64Type};
-use datafusion::common::{DataFusionError, Result, internal_err};
+use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::numeric::{Decimal, Fault, Natural, Numeric, decode, encode, key};
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
-use meridian_proto::types::{NUMERIC_UNLIMITED, SqlType};
+use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED, SqlType};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms};
@@ -62,6 +62,24 @@ pub fn numeric_function(name: &str) -> Arc<ScalarUDF> {
     static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(functions);
     let found = FUNCTIONS.iter().find(|function| function.name() == name);
     Arc::clone(found.unwrap_or_else(|| panic!("no function {name}")))
+}
+
+/// An exact number as a decimal of 128 bits; `None` for other values, and for numbers that do not fit.
+#[must_use]
+pub fn narrowed(value: &ScalarValue) -> Option<ScalarValue> {
+    let bytes = match value {
+        ScalarValue::Decimal128(..) => return Some(value.clone()),
+        ScalarValue::Int16(Some(number)) => return Some(ScalarValue::Decimal128(Some((*number).into()), 5, 0)),
+        ScalarValue::Int32(Some(number)) => return Some(ScalarValue::Decimal128(Some((*number).into()), 10, 0)),
+        ScalarValue::Int64(Some(number)) => return Some(ScalarValue::Decimal128(Some((*number).into()), 20, 0)),
+        ScalarValue::LargeBinary(Some(bytes)) => bytes,
+        _ => return None,
+    };
+    let Some(Numeric::Finite(decimal)) = decode(bytes) else { return None };
+    let scale = i8::try_from(decimal.scale).ok()?;
+    let precision = u8::try_from(decimal.digits.digit_count()).ok()?.max(scale.unsigned_abs()).max(1);
+    let digits = decimal.to_i128().filter(|_| precision <= NUMERIC_DIGITS_MAX)?;
+    Some(ScalarValue::Decimal128(Some(digits), precision, scale))
 }
 
 pub(crate) fn refused(fault: Fault) -> DataFusionError {

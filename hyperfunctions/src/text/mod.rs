@@ -4,9 +4,11 @@
 
 pub(crate) mod byte_parts;
 pub(crate) mod bytes;
+mod hashes;
 pub(crate) mod patterns;
 pub(crate) mod matches;
 pub(crate) mod quoting;
+mod similar;
 pub(crate) mod strings;
 pub(crate) mod substrings;
 pub(crate) mod templates;
@@ -20,9 +22,11 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         byte_parts::functions(),
         bytes::functions(),
+        hashes::functions(),
         patterns::functions(),
         matches::functions(),
         quoting::functions(),
+        similar::functions(),
         strings::functions(),
         substrings::functions(),
         templates::functions(),

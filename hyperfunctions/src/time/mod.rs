@@ -7,6 +7,7 @@ pub(crate) mod ages;
 pub(crate) mod bucket_range;
 mod borders;
 pub(crate) mod dates;
+mod units;
 pub mod parts;
 pub(crate) mod make;
 pub mod modifiers;

@@ -21,6 +21,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use crate::failures::{no_such_function, refusal};
 use crate::number::arithmetic::decimal_to_double;
+use crate::time::units::for_each_unit;
 
 /// Days from Julian day 0 to 1970-01-01.
 const JULIAN_EPOCH: i64 = 2_440_588;
@@ -173,7 +174,7 @@ impl ScalarUDFImpl for Part {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time] = args.args.as_slice() else {
-            return Err(refusal(FEATURE_NOT_SUPPORTED, format!("the unit of {} must be a constant", self.name())));
+            return for_each_unit(self, &args);
         };
         let whole = matches!(time, ColumnarValue::Scalar(_));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;

@@ -17,6 +17,7 @@ use crate::time::bucket::out_of_range;
 use crate::time::parts::{Unit, time_type};
 use crate::time::time_bucket::is_text;
 use crate::time::times::{map_in_zones, timestamptz};
+use crate::time::units::for_each_unit;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Truncate {
@@ -78,7 +79,7 @@ impl ScalarUDFImpl for Truncate {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time, zone @ ..] = args.args.as_slice() else {
-            return Err(refusal(FEATURE_NOT_SUPPORTED, "the unit of date_trunc must be a constant"));
+            return for_each_unit(self, &args);
         };
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;

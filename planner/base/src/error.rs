@@ -16,10 +16,21 @@ pub struct SqlError {
     pub hint: Option<String>,
     /// Character position in the statement, from 1.
     pub position: Option<usize>,
+    /// The token at fault. It becomes the position where the statement's text is known.
+    pub place: Option<Box<Place>>,
     /// PostgreSQL's CONTEXT, e.g. `COPY t, line 3, column v: "x"`.
     pub context: Option<String>,
     /// Table, column and constraint of a violated constraint.
     pub about: Option<Box<About>>,
+}
+
+/// The start of a token, as the tokenizer counts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub line: u32,
+    pub column: u32,
+    /// Whether the token before this one is meant, such as an operator, which has no place in the parser's tree.
+    pub is_before: bool,
 }
 
 /// Names that PostgreSQL's protocol sends as separate fields, and drivers offer as such.
@@ -40,6 +51,7 @@ impl SqlError {
             detail: None,
             hint: None,
             position: None,
+            place: None,
             context: None,
             about: None,
         }
@@ -84,6 +96,20 @@ impl SqlError {
     #[must_use]
     pub fn with_position(mut self, position: usize) -> Self {
         self.position = Some(position);
+        self
+    }
+
+    /// Adds a place, unless the error has a nearer one.
+    #[must_use]
+    pub fn at(mut self, place: Option<Place>) -> Self {
+        self.place = self.place.or_else(|| place.map(Box::new));
+        self
+    }
+
+    /// For an error in another text than the statement's, such as a view's.
+    #[must_use]
+    pub fn without_place(mut self) -> Self {
+        self.place = None;
         self
     }
 

@@ -1,7 +1,7 @@
 //! Errors for unknown functions and types. The names of PostgreSQL's functions tell one that is not supported yet
 //! from a misspelt name.
 
-use meridian_proto::sqlstate::{UNDEFINED_FUNCTION, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::UNDEFINED_OBJECT;
 
 use crate::error::SqlError;
 
@@ -92,24 +92,16 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
     xml_is_well_formed_content xml_is_well_formed_document xmlagg xmlcomment xmlexists xmlvalidate xpath \
     xpath_exists";
 
-/// Whether a function of PostgreSQL belongs to those that are planned under other names.
-pub fn is_rewritten(name: &str) -> bool {
-    let is_of_family = name.contains('_') || ["unnest", "every", "variance", "stddev", "mod"].contains(&name);
-    is_of_family && NAMES.split(' ').any(|known| known == name)
-}
-
-/// The error for a call of an unknown function.
-pub fn unknown_function(name: &str) -> SqlError {
+/// The error for a function that Meridian lacks; `None` if PostgreSQL and TimescaleDB lack it too.
+pub fn is_missing(name: &str) -> Option<SqlError> {
     if name == "create_distributed_restore_point" {
-        return SqlError::unsupported("restore points are not supported")
-            .with_hint("There is no restore to a point in time. pg_dump reads one snapshot of the whole cluster.");
+        let hint = "There is no restore to a point in time. pg_dump reads one snapshot of the whole cluster.";
+        return Some(SqlError::unsupported("restore points are not supported").with_hint(hint));
     }
-    if NAMES.split(' ').any(|known| known == name) {
-        return SqlError::unsupported(format!("function {name} is not supported yet"))
-            .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.");
-    }
-    SqlError::new(UNDEFINED_FUNCTION, format!("function {name} does not exist"))
-        .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
+    NAMES.split(' ').any(|known| known == name).then(|| {
+        SqlError::unsupported(format!("function {name} is not supported yet"))
+            .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.")
+    })
 }
 
 pub fn unknown_type(name: &str) -> SqlError {
@@ -123,7 +115,7 @@ mod tests {
 
     #[test]
     fn functions_of_postgresqls_are_only_missing() {
-        assert_eq!(unknown_function("xpath").message, "function xpath is not supported yet");
-        assert_eq!(unknown_function("to_chars").sqlstate, "42883");
+        assert_eq!(is_missing("xpath").unwrap().message, "function xpath is not supported yet");
+        assert_eq!(is_missing("to_chars"), None);
     }
 }

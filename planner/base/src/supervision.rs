@@ -8,7 +8,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -114,6 +114,18 @@ impl Limits {
         work()
     }
 
+    async fn ended(&self) -> SqlError {
+        let Some(deadline) = self.deadline else {
+            self.cancel.cancelled().await;
+            return canceled();
+        };
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(deadline.into()) => timed_out(),
+            () = self.cancel.cancelled() => canceled(),
+        }
+    }
+
     fn reserve(&self, memory: &mut Option<MemoryReservation>, bytes: usize) -> Result<(), SqlError> {
         let bytes = bytes.saturating_sub(UNRESERVED_BYTES);
         if bytes == 0 {
@@ -189,6 +201,29 @@ pub fn checkpoint_before(bytes: usize) {
     }
 }
 
+/// Blocks the thread until `work` is done, or until its statement is canceled or runs out of time. On a thread that
+/// is outside of [`Supervision::run`] and [`Limits::run`], only `work` itself ends the wait.
+pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, SqlError> {
+    let limits = STRETCH.with_borrow(|stretch| stretch.as_ref().map(|stretch| Arc::clone(&stretch.limits)));
+    let supervised = async {
+        let Some(limits) = limits else { return Ok(work.await) };
+        let mut work = pin!(work);
+        tokio::select! {
+            biased;
+            error = limits.ended() => Err(error),
+            // A stretch of its own keeps the work's checkpoints from unwinding through the runtime.
+            done = poll_fn(|context| limits.stretch(|| work.as_mut().poll(context))) => Ok(done),
+        }
+    };
+    match Handle::try_current() {
+        Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => {
+            tokio::task::block_in_place(|| runtime.block_on(supervised))
+        }
+        // Only tests run on one thread. Its timers and sockets stand still during the wait.
+        _ => futures::executor::block_on(tokio::task::unconstrained(supervised)),
+    }
+}
+
 impl Stretch {
     fn check(&mut self, more_bytes: usize) -> Result<(), SqlError> {
         let now = Instant::now();
@@ -206,10 +241,10 @@ impl Stretch {
             progress.turn_end = now + TURN;
         }
         if self.limits.deadline.is_some_and(|deadline| now >= deadline) {
-            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to statement timeout"));
+            return Err(timed_out());
         }
         if self.limits.cancel.is_cancelled() {
-            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to user request"));
+            return Err(canceled());
         }
         let bytes = bytes_since(progress.start_bytes);
         self.limits.reserve(&mut progress.memory, bytes.saturating_add(more_bytes))?;
@@ -217,6 +252,14 @@ impl Stretch {
         progress.next_check = now + CHECK_PERIOD;
         Ok(())
     }
+}
+
+fn timed_out() -> SqlError {
+    SqlError::new(QUERY_CANCELED, "canceling statement due to statement timeout")
+}
+
+fn canceled() -> SqlError {
+    SqlError::new(QUERY_CANCELED, "canceling statement due to user request")
 }
 
 /// Returns the former value; `None` outside of a statement.

@@ -2,18 +2,15 @@
 
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
-use meridian_planner_logical::plan::output_columns;
 use meridian_planner_physical::table::MeridianTable;
 
-/// The columns of an analyzed plan, with their origins.
-pub fn traced_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, SqlError> {
-    let mut columns = output_columns(plan)?;
+/// The columns of a plan that is not optimized yet, with their origins.
+pub fn traced_columns(plan: &LogicalPlan, mut columns: Vec<OutputColumn>) -> Vec<OutputColumn> {
     for (place, column) in columns.iter_mut().enumerate() {
         (column.table_oid, column.attnum) = origin(plan, place).unwrap_or_default();
     }
-    Ok(columns)
+    columns
 }
 
 fn origin(plan: &LogicalPlan, place: usize) -> Option<(u32, i16)> {

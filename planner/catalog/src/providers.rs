@@ -6,22 +6,20 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Relations;
-use meridian_planner_logical::set_function::SetCall;
-use meridian_planner_logical::types::enums::{EnumType, Enums};
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::types::{EnumType, Enums};
+use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::relations::{Facts, Relations};
 use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::calls::{Binding, CallName, Place};
-use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::relation::Relation;
+use crate::routines::function::{described, kernel_of};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
-use crate::system::{StatementObjects, system_table};
-use crate::timescale::chunk_rows::rows_of;
+use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, information_table};
 use crate::timescale::{catalog_functions, maintenance};
@@ -57,8 +55,26 @@ impl Relations for StatementCatalog {
         self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
     }
 
-    fn is_hypertable(&self, name: &Name) -> bool {
-        self.resolve(name).is_some_and(|table| table.hypertable().is_some())
+    /// Searches in the planner's order, views first: a view's schema decides whose privileges its query has.
+    fn facts(&self, name: &Name) -> Facts {
+        let within = |schema: &str| Facts { schema: Some(schema.to_owned()), ..Facts::default() };
+        if let Some(view) = self.object(name).filter(|object| matches!(object.kind, ObjectKind::View(_))) {
+            return within(&view.namespace);
+        }
+        if self.overlay.results.iter().any(|(result, _)| *result == name.name) {
+            return Facts::default();
+        }
+        if let Some(table) = self.resolve(name) {
+            return Facts {
+                key: key_of(&table),
+                is_hypertable: table.hypertable().is_some(),
+                ..within(&table.namespace)
+            };
+        }
+        match &name.schema {
+            None if is_system_name(&name.name) => within(PG_CATALOG),
+            written => self.namespace_of(name).or(written.as_deref()).map(within).unwrap_or_default(),
+        }
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError> {
@@ -76,21 +92,19 @@ impl Relations for StatementCatalog {
             .or_else(|| sequence_functions::find(name, self, environment))
     }
 
-    fn has_routine(&self, name: &str) -> bool {
-        self.has_routine(name)
+    fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+        let callees = self.callees(name, false)?;
+        let enums = if callees.is_empty() { Enums::default() } else { self.enums() };
+        Ok(callees.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 
-    fn bind_call(
+    fn routine(
         &self,
-        call: &CallName,
-        place: Place,
+        routine: &Handle,
+        places: &[usize],
         environment: &Arc<Environment>,
-    ) -> Result<Option<Binding>, SqlError> {
-        self.bind_call(call, place, environment)
-    }
-
-    fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
-        (name == system::KEYWORDS).then(system::keywords)
+    ) -> Result<Arc<ScalarUDF>, SqlError> {
+        kernel_of(routine, places, self, environment)
     }
 
     fn objects(&self) -> Arc<dyn Objects> {
@@ -106,15 +120,11 @@ impl Relations for StatementCatalog {
         };
         Enums(self.overlay.objects_of(&self.view).filter_map(of).collect())
     }
+}
 
-    fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
-        let table = self.hypertable(relation)?;
-        let time = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
-        time.map(|column| column.sql_type.clone())
-            .ok_or_else(|| SqlError::new(INTERNAL_ERROR, format!("table \"{}\" has no time column", table.name)))
-    }
-
-    fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-        rows_of(self, call)
-    }
+/// Positions of the primary key's columns; none if the table has no such key.
+fn key_of(table: &Table) -> Vec<usize> {
+    let ids = table.primary_key().into_iter().flat_map(|key| &key.columns);
+    let place = |id: &_| table.schema.columns.iter().position(|column| column.id == *id);
+    ids.map(place).collect::<Option<_>>().unwrap_or_default()
 }

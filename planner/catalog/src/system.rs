@@ -19,7 +19,7 @@ mod sequences;
 mod catalogs;
 mod views;
 mod information_schema;
-pub(crate) mod keywords;
+mod keywords;
 mod policy_rules;
 mod sequence_state;
 mod sessions;
@@ -41,9 +41,9 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::Result;
 
 pub use self::constants::EXTENSION;
+pub(crate) use self::definitions::PG_CATALOG;
 use self::definitions::{Definition, INFORMATION_SCHEMA};
 pub(crate) use self::functions::find as find_function;
-pub(crate) use self::keywords::{KEYWORDS, keywords};
 pub(crate) use self::objects::StatementObjects;
 pub(crate) use self::sequence_state::sequence_table;
 use self::values::batch;
@@ -61,6 +61,9 @@ pub(crate) fn system_table(
     schema: Option<&str>,
     name: &str,
 ) -> Option<Arc<dyn TableProvider>> {
+    if (schema, name) == (Some(PG_CATALOG), keywords::TABLE) {
+        return Some(keywords::table());
+    }
     let definition = definitions::find(schema, name)?;
     let catalog = catalog.clone();
     if sessions::VIEWS.contains(&definition.name) {

@@ -1,7 +1,9 @@
 //! TimescaleDB's functions and views that a gateway answers from the catalog and the data nodes.
+//!
+//! Modules in order; each uses only those above it.
 
+mod chunk_rows;
 pub mod catalog_functions;
-pub(crate) mod chunk_rows;
 pub(crate) mod cluster_views;
 pub(crate) mod information;
 pub(crate) mod maintenance;

@@ -1,4 +1,4 @@
-//! Tables whose rows a gateway computes when they are read: views about the cluster, and functions that return rows.
+//! Tables whose rows a gateway computes when they are read: the system catalogs, and views about the cluster.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Bounds plans that are far larger than their text. DataFusion copies a CTE for each use, and a computed column for
 //! each mention in a condition that it pushes down. Either doubles a plan with each level of a statement.
 
-use std::collections::HashMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -11,18 +9,14 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
-use datafusion::sql::sqlparser::ast::{CteAsMaterialized, Query, Visit};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::checkpoint_before;
-use meridian_planner_syntax::walk::visit_relations;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 
 /// Most operators of a plan, with all copies of its CTEs and views. The longest UNION has a quarter of them.
 const OPERATORS_MAX: usize = 50_000;
-/// Most relations that the copies of CTEs add to a query. Copies are kept below it, since they need no memory for rows.
-const COPIED_RELATIONS_MAX: usize = 128;
 /// Most terms that the copies of computed columns add to a condition in one step down.
 const COPIED_TERMS_MAX: usize = 256;
 /// Most terms of a sort key that is followed down through projections.
@@ -36,8 +30,7 @@ pub(crate) fn check_size(plan: &LogicalPlan) -> Result<()> {
     plan.apply_nested(|node| {
         operators += 1;
         if operators > OPERATORS_MAX {
-            let detail = format!("With its views and CTEs, a plan has more than {OPERATORS_MAX} operators.");
-            return Err(too_complex(detail));
+            return Err(too_many_operators());
         }
         node.apply_exprs(|expr| {
             terms += terms_of(expr);
@@ -49,44 +42,13 @@ pub(crate) fn check_size(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-/// Has the CTEs with several uses computed once, as in PostgreSQL, if their copies would be many.
-pub(crate) fn share_ctes(query: &mut Query) {
-    let Some(with) = &mut query.with else { return };
-    let (mut sizes, mut uses, mut written) = (HashMap::new(), HashMap::<String, usize>::new(), 0);
-    let mut size_of = |names: Vec<String>, sizes: &HashMap<String, usize>| {
-        written += names.len();
-        let size = names.iter().map(|name| sizes.get(name).copied().unwrap_or(1)).fold(0, usize::saturating_add);
-        names.into_iter().for_each(|name| *uses.entry(name).or_default() += 1);
-        size.max(1)
-    };
-    for cte in &with.cte_tables {
-        let name = cte.alias.name.value.to_lowercase();
-        let mut read = relations_of(&cte.query);
-        read.retain(|other| !with.recursive || *other != name);
-        let size = size_of(read, &sizes);
-        sizes.insert(name, size);
-    }
-    let largest = size_of(relations_of(&query.body), &sizes).max(sizes.values().copied().max().unwrap_or(0));
-    if largest.saturating_sub(written) <= COPIED_RELATIONS_MAX {
-        return;
-    }
-    for cte in &mut with.cte_tables {
-        if uses.get(&cte.alias.name.value.to_lowercase()).is_some_and(|uses| *uses > 1) {
-            cte.materialized.get_or_insert(CteAsMaterialized::Materialized);
-        }
-    }
+/// Fails with 54001 once a plan that is being built has too many relations. Each needs at least two operators.
+pub(crate) fn check_relations(relations: usize) -> Result<()> {
+    if relations > OPERATORS_MAX / 2 { Err(too_many_operators()) } else { Ok(()) }
 }
 
-/// The names without a schema that a tree reads, once for each use.
-fn relations_of(tree: &impl Visit) -> Vec<String> {
-    let mut names = Vec::new();
-    let _ = visit_relations(tree, |name| {
-        if let [only] = name.0.as_slice() {
-            names.extend(only.as_ident().map(|ident| ident.value.to_lowercase()));
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    names
+fn too_many_operators() -> DataFusionError {
+    too_complex(format!("With its views and CTEs, a plan has more than {OPERATORS_MAX} operators."))
 }
 
 /// Whether a condition would grow too much if the expressions of `operator` took the place of its columns.
@@ -162,7 +124,7 @@ fn too_complex(detail: String) -> DataFusionError {
     external(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail))
 }
 
-fn terms_of(expr: &Expr) -> usize {
+pub(crate) fn terms_of(expr: &Expr) -> usize {
     let mut terms = 0;
     // The closure never fails.
     let _ = expr.apply(|_| {

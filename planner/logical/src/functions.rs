@@ -2,32 +2,44 @@
 
 pub mod session;
 pub(crate) mod advisory;
-pub mod coalesce;
+pub(crate) mod closure;
 pub mod convert;
+pub(crate) mod enums;
+pub mod identifiers;
 pub(crate) mod or_empty;
-pub(crate) mod expand_array;
 pub mod plan_parameter;
 pub(crate) mod json;
-pub(crate) mod like_escape;
+mod like_escape;
 pub(crate) mod quantified;
-pub(crate) mod record;
+pub(crate) mod records;
 pub(crate) mod series;
 pub(crate) mod series_list;
+pub(crate) mod shift;
 pub(crate) mod single;
 pub(crate) mod spread;
 pub(crate) mod typed;
-pub(crate) mod untyped;
 
-use datafusion::common::{Result, internal_err};
+use std::sync::Arc;
+
+use datafusion::common::{DFSchema, Result};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Expr, ScalarUDF};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use meridian_hyperfunctions::properties::{Properties, stated_by};
 
-/// Calls a function that both gateways and shards have.
-pub(crate) fn called(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
-    match meridian_hyperfunctions::scalar_function(name) {
-        Some(function) => Ok(function.call(arguments)),
-        None => internal_err!("there is no function {name}"),
-    }
+/// The kernels of this crate that are found by their names, and are the same for all statements.
+pub(crate) fn all() -> Vec<Arc<ScalarUDF>> {
+    vec![Arc::new(like_escape::like_escape())]
+}
+
+/// Simplifies an expression over the columns of `schema`. One without columns and volatile calls becomes a literal.
+pub(crate) fn simplified(base: &SessionState, expr: Expr, schema: &Arc<DFSchema>) -> Result<Expr> {
+    let context = SimplifyContext::builder()
+        .with_config_options(Arc::clone(base.config_options()))
+        .with_schema(Arc::clone(schema))
+        .build();
+    ExprSimplifier::new(context).simplify(expr)
 }
 
 /// Whether a plan that calls this function of a gateway may be cached.
@@ -47,5 +59,5 @@ fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
         .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))
         .or_else(|| stated_by::<spread::Spread>(function))
         .or_else(|| stated_by::<typed::Typed>(function))
-        .or_else(|| stated_by::<untyped::Marked>(function))
+        .or_else(|| stated_by::<records::Records>(function))
 }

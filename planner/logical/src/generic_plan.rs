@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, ScalarUDF};
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
 use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_fragment::{PlanWalk, TreeWalk};
@@ -21,6 +20,8 @@ use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::Parameter;
+use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
@@ -29,10 +30,9 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::functions::convert::constant;
-use crate::functions::plan_parameter::{number_of, plan_parameter};
+use crate::functions::plan_parameter::plan_parameter;
 use crate::functions::session::Clock;
 use crate::parameters::parameter_uses;
-use crate::types::operators::wanted_type;
 
 /// A plan parameter, described by the source of its value.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,14 +99,6 @@ impl Number {
         })
     }
 
-    fn field(self) -> Field {
-        match self {
-            Self::Int4 => SqlType::Int4.field("lit", false),
-            Self::Int8 => Field::new("lit", DataType::Int64, false),
-            Self::Numeric(precision, scale) => Field::new("lit", DataType::Decimal128(precision, scale), false),
-        }
-    }
-
     fn sql_type(self) -> SqlType {
         match self {
             Self::Int4 => SqlType::Int4,
@@ -152,6 +144,8 @@ pub struct GenericPlanBuilder<'a> {
     /// Indexes of the client's parameters that stay without a value in the plan.
     generic_parameters: Vec<usize>,
     clocks: Mutex<Vec<Clock>>,
+    /// How each replaced constant is read, by its position among the replaced ones; `None` if it is unfit.
+    readings: Mutex<BTreeMap<usize, Option<Reading>>>,
 }
 
 /// A constant that was replaced by a placeholder in the query's tree.
@@ -167,9 +161,8 @@ enum What {
     Cast(SqlType),
 }
 
-/// A plan with its plan parameters. `unfit` are constants that have to be part of the plan after all.
+/// The plan parameters of a plan. `unfit` are constants that have to be part of the plan after all.
 pub struct GenericPlan {
-    pub plan: LogicalPlan,
     pub plan_parameters: Vec<PlanParameter>,
     pub unfit: BTreeSet<usize>,
 }
@@ -203,42 +196,76 @@ impl<'a> GenericPlanBuilder<'a> {
             compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
         let generic_parameters = (0..parameters.len()).filter(is_generic).collect();
-        Some(Self { parameters, constants: lifted, generic_parameters, clocks: Mutex::default() })
+        Some(Self {
+            parameters,
+            constants: lifted,
+            generic_parameters,
+            clocks: Mutex::default(),
+            readings: Mutex::default(),
+        })
     }
 
-    /// Types of the placeholders in the tree: first the client's parameters, then the replaced constants.
-    pub fn types(&self, parameters: &[Option<SqlType>]) -> Vec<Option<SqlType>> {
-        let of = |lifted: &Lifted| match &lifted.what {
-            What::Number(number) => Some(number.sql_type()),
-            What::Text => None,
-            What::Cast(sql_type) => Some(sql_type.clone()),
+    /// The placeholders in the tree: first the client's parameters, then the replaced constants.
+    pub(crate) fn parameters(&self) -> Vec<Parameter> {
+        let given = |(index, value): (usize, &ScalarValue)| match value {
+            _ if !self.generic_parameters.contains(&index) => Parameter::Value(value.clone()),
+            ScalarValue::Utf8(_) => Parameter::Open,
+            _ => Parameter::Typed(Type::of_arrow(&value.data_type())),
         };
-        parameters.iter().cloned().chain(self.constants.iter().map(of)).collect()
+        let lifted = |lifted: &Lifted| match &lifted.what {
+            What::Number(number) => Parameter::Typed(Type::of_sql(&number.sql_type()).0),
+            What::Text => Parameter::Open,
+            What::Cast(sql_type) => Parameter::Typed(Type::of_sql(sql_type).0),
+        };
+        self.parameters.iter().enumerate().map(given).chain(self.constants.iter().map(lifted)).collect()
     }
 
     /// The plan parameter for one of the session's clocks.
-    pub(crate) fn clock(&self, clock: Clock) -> Arc<ScalarUDF> {
+    pub(crate) fn clock(&self, clock: Clock) -> Expr {
         let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
         // Every call gets a plan parameter of its own. The optimizer would take equal calls for a common subexpression
         // and compute it apart from its uses.
         clocks.push(clock);
-        plan_parameter(self.constants.len() + self.generic_parameters.len() + clocks.len() - 1, clock_field(clock))
+        let number = self.constants.len() + self.generic_parameters.len() + clocks.len() - 1;
+        placeholder(number, Field::new("clock", clock.data_type(), true))
     }
 
-    /// Replaces the placeholders of an unoptimized plan by typed and numbered plan parameters.
-    pub fn finish(&self, plan: LogicalPlan) -> Result<GenericPlan> {
-        let mut found = Found { generic: self, readings: BTreeMap::new(), unfit: BTreeSet::new() };
-        let plan = rewrite(plan, &mut |expr| found.expr(expr))?;
-        let Found { readings, unfit, .. } = found;
+    /// The plan parameter for one of [`Self::parameters`], to which the binder has given the type `of`.
+    pub(crate) fn placeholder(&self, index: usize, of: &Type) -> Result<(Expr, DataType), SqlError> {
+        let made = |number, of: DataType| (placeholder(number, Field::new("lit", of.clone(), false)), of);
+        let Some(number) = index.checked_sub(self.parameters.len()) else {
+            let held = self.parameters[index].data_type();
+            let position = self.generic_parameters.iter().position(|other| *other == index);
+            let position = position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(Reading::Text));
+            let refused = || SqlError::unsupported("a plan with a text beside another type is not kept");
+            return Ok(made(self.constants.len() + position.ok_or_else(refused)?, held));
+        };
+        let reading = match &self.constants[number].what {
+            What::Number(number) => Some(Reading::Number(*number)),
+            What::Cast(sql_type) => Some(Reading::Typed(sql_type.clone())),
+            What::Text => text_reading(of),
+        };
+        let held = match &reading {
+            Some(Reading::Number(number)) => number.sql_type().arrow(),
+            _ => of.arrow(None),
+        };
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner).insert(number, reading);
+        Ok(made(number, held))
+    }
+
+    /// The plan parameters of the plan that has been built.
+    pub fn finish(&self) -> GenericPlan {
+        let readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
         let constant = |(number, lifted): (usize, &Lifted)| {
             // A constant that does not occur in the plan is never read, so any reading will do.
-            PlanParameter::Constant(lifted.index, readings.get(&number).cloned().unwrap_or(Reading::Text))
+            PlanParameter::Constant(lifted.index, readings.get(&number).cloned().flatten().unwrap_or(Reading::Text))
         };
         let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
         plan_parameters.extend(self.generic_parameters.iter().copied().map(PlanParameter::Parameter));
         let clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
         plan_parameters.extend(clocks.iter().copied().map(PlanParameter::Clock));
-        Ok(GenericPlan { plan, plan_parameters, unfit })
+        let unfit = readings.iter().filter(|(_, reading)| reading.is_none());
+        GenericPlan { plan_parameters, unfit: unfit.map(|(number, _)| self.constants[*number].index).collect() }
     }
 
     /// Indexes of the parameters that are plan parameters, counted from 0.
@@ -249,10 +276,6 @@ impl<'a> GenericPlanBuilder<'a> {
     pub fn generic_constants(&self) -> impl Iterator<Item = usize> {
         self.constants.iter().map(|lifted| lifted.index)
     }
-}
-
-fn clock_field(clock: Clock) -> FieldRef {
-    Arc::new(Field::new("clock", clock.data_type(), true))
 }
 
 /// Replaces a plan's placeholders by functions, which can be compiled to physical expressions.
@@ -286,111 +309,15 @@ fn number_in(id: &str) -> Option<usize> {
     id.strip_prefix("plan_parameter")?.strip_suffix("()")?.parse().ok()
 }
 
-/// Collects the types of the plan parameters while the plan is traversed.
-struct Found<'a, 'b> {
-    generic: &'a GenericPlanBuilder<'b>,
-    /// How each replaced constant is read, by its position among the replaced ones.
-    readings: BTreeMap<usize, Reading>,
-    unfit: BTreeSet<usize>,
-}
-
-impl Found<'_, '_> {
-    fn expr(&mut self, expr: Expr) -> Result<Transformed<Expr>> {
-        match &expr {
-            Expr::Placeholder(Placeholder { id, field }) => {
-                let number = id.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
-                let parameters = self.generic.parameters.len();
-                Ok(match number {
-                    Some(number) if (1..=parameters).contains(&number) => Transformed::yes(self.parameter(number - 1)),
-                    Some(number) if number > parameters => {
-                        Transformed::yes(self.constant(number - parameters - 1, field.as_ref()))
-                    }
-                    _ => Transformed::no(expr),
-                })
-            }
-            Expr::ScalarFunction(function) => match number_of(&function.func) {
-                Some(number) => {
-                    let field = expr.to_field(&DFSchema::empty())?.1;
-                    Ok(Transformed::yes(placeholder(number, field.as_ref().clone())))
-                }
-                None => Ok(Transformed::no(expr)),
-            },
-            _ => Ok(Transformed::no(expr)),
+/// How a text is read as a value of a type. `None` if the plan depends on the text's value.
+fn text_reading(of: &Type) -> Option<Reading> {
+    use Type::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    match of {
+        Text | Varchar => Some(Reading::Text),
+        Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid => {
+            Some(Reading::Typed(of.sql_type(None)))
         }
-    }
-
-    fn parameter(&self, index: usize) -> Expr {
-        let value = &self.generic.parameters[index];
-        match self.generic.generic_parameters.iter().position(|other| *other == index) {
-            Some(position) => {
-                let number = self.generic.constants.len() + position;
-                placeholder(number, Field::new("lit", value.data_type(), false))
-            }
-            None => Expr::Literal(value.clone(), None),
-        }
-    }
-
-    fn constant(&mut self, number: usize, field: Option<&FieldRef>) -> Expr {
-        let Some(lifted) = self.generic.constants.get(number) else {
-            return Expr::Literal(ScalarValue::Null, None);
-        };
-        let (reading, plan_parameter_field) = match &lifted.what {
-            What::Number(number) => (Reading::Number(*number), number.field()),
-            What::Cast(sql_type) => (Reading::Typed(sql_type.clone()), sql_type.field("lit", false)),
-            What::Text => match field.and_then(text_reading) {
-                Some(found) => found,
-                None => {
-                    self.unfit.insert(lifted.index);
-                    (Reading::Text, Field::new("lit", DataType::Utf8, false))
-                }
-            },
-        };
-        if self.readings.insert(number, reading.clone()).is_some_and(|before| before != reading) {
-            self.unfit.insert(lifted.index);
-        }
-        placeholder(number, plan_parameter_field)
-    }
-}
-
-/// How a text is read when it is compared with a value of `field`. `None` if the result depends on the text's value.
-fn text_reading(field: &FieldRef) -> Option<(Reading, Field)> {
-    use SqlType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
-    let sql_type = match SqlType::of_field(field)? {
-        Text | Varchar(_) => return Some((Reading::Text, Field::new("lit", DataType::Utf8, false))),
-        sql_type @ (Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid) => sql_type,
-        _ => return None,
-    };
-    let field = sql_type.field("lit", false);
-    Some((Reading::Typed(sql_type), field))
-}
-
-/// Gives replaced texts beside operators the types that the texts themselves would get.
-#[derive(Debug)]
-pub(crate) struct PlanParameterTypes {
-    /// Number of the client's parameters. Placeholders with higher numbers are replaced constants.
-    pub parameters: usize,
-}
-
-impl PlanParameterTypes {
-    fn is_untyped(&self, expr: &Expr) -> bool {
-        let Expr::Placeholder(Placeholder { id, field: None }) = expr else { return false };
-        id.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok()).is_some_and(|n| n > self.parameters)
-    }
-}
-
-impl ExprPlanner for PlanParameterTypes {
-    fn plan_binary_op(&self, mut expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-        let (left, right) = (self.is_untyped(&expr.left), self.is_untyped(&expr.right));
-        if left == right {
-            return Ok(PlannerResult::Original(expr));
-        }
-        let operand = if left { &expr.right } else { &expr.left };
-        let wanted = operand.get_type(schema).ok().and_then(|t| wanted_type(&expr.op, operand, &t, schema, left));
-        let text = if left { &mut expr.left } else { &mut expr.right };
-        if let (Some(wanted), Expr::Placeholder(placeholder)) = (wanted, text) {
-            placeholder.field = Some(Arc::new(wanted.field("lit", false)));
-        }
-        Ok(PlannerResult::Original(expr))
+        _ => None,
     }
 }
 

@@ -64,8 +64,8 @@ impl Session {
     /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and
     /// not at the first row.
     pub(crate) fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        Watch::new(table, &self.planning(catalog), &self.gateway.base)?;
-        RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog), &self.gateway.base).map(drop)
+        Watch::new(table, &self.planning(catalog))?;
+        RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog)).map(drop)
     }
 
     /// All rows of a query that the gateway asks for itself.

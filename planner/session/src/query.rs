@@ -12,28 +12,28 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt, stream};
 use meridian_client::cluster::CatalogView;
-use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_binder::types::{OID, Type};
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_logical::parameters::with_places;
-use meridian_planner_logical::plan::{Planning, bind};
+use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::explain::{Measured, explain_json, explain_text};
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_syntax::statement::{ExplainOptions, Query, Statement};
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR, UNDEFINED_PARAMETER};
+use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::columns::text_column;
+use crate::dispatch::{learn_all, or_texts};
 use crate::plan_cache::generic_scan::GenericCatalog;
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::session::Session;
@@ -143,8 +143,7 @@ impl Session {
         if plans.has_plans_of(fingerprint) {
             let generic = GenericCatalog::new(&catalog);
             let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &generic);
-            if let Ok((parameters, columns)) = analyse(&planning, &tree, known) {
-                drop(planning);
+            if let Ok((parameters, columns)) = analyse(planning, &tree, known) {
                 let tables = Tables(generic.into_found());
                 let description = Description { tables, parameters: parameters.clone(), columns: columns.clone() };
                 plans.keep_description(fingerprint, known, &environment, &catalog, description);
@@ -159,7 +158,7 @@ impl Session {
         query: &ast::Query,
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
-        self.describing(|session, catalog| analyse(&session.planning(catalog), query, known)).await
+        self.describing(|session, catalog| analyse(session.planning(catalog), query, known)).await
     }
 
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
@@ -168,9 +167,10 @@ impl Session {
         let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
         let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
         let tree = query.tree()?;
-        let mut fields = self.planning(&catalog).query(&tree, &[])?.get_parameter_fields()?;
-        fields.retain(|_, field| field.as_deref().and_then(CatalogType::of_field) == Some(CatalogType::Oid));
-        Ok(fields.keys().filter_map(|name| name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)).collect())
+        let planning = self.planning(&catalog).with_types(&[]);
+        planning.bind(&tree)?;
+        let types = planning.parameter_types();
+        Ok((0..types.len()).filter(|index| types[*index] == Some(OID)).collect())
     }
 
     /// Analyses a statement. This node's catalog may lag behind another gateway's DDL, so errors are confirmed.
@@ -321,12 +321,10 @@ impl Session {
     ) -> Result<PlannedQuery, SqlError> {
         let (plan, columns) = {
             let planning = Planning::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
-            let plan = planning.query(query, &types_of(parameters))?;
-            check_parameters(&plan, parameters)?;
-            let plan = planning.analyze(bind(plan, parameters)?)?;
-            let columns = traced_columns(&plan)?;
+            let planned = planning.query(query)?;
+            let columns = traced_columns(&planned.plan, planned.columns.clone());
             check(cancel)?;
-            (planning.optimize(plan)?, columns)
+            (planning.optimize(planned)?, columns)
         };
         check(cancel)?;
         let plan = self.physical(&plan, cancel).await?;
@@ -423,30 +421,24 @@ impl Session {
     }
 }
 
+/// The types of a query's parameters and columns.
 pub(crate) fn analyse(
-    planning: &Planning,
+    planning: Planning,
     query: &ast::Query,
     known: &[Option<SqlType>],
 ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
-    let known = with_places(query, known);
-    let plan = planning.query(query, &known)?;
-    let parameters = planning.parameter_types(&plan, &known)?;
-    // Planned again, since columns may get their types from parameters.
-    let typed: Vec<_> = parameters.iter().cloned().map(Some).collect();
-    let plan = if parameters.is_empty() { plan } else { planning.query(query, &typed)? };
-    let plan = planning.analyze(plan)?;
-    Ok((parameters, traced_columns(&plan)?))
+    let (planning, mut known) = (planning.with_types(known), known.to_vec());
+    let planned = planning.query(query)?;
+    learn_of(&planning, &mut known);
+    Ok((or_texts(known), traced_columns(&planned.plan, planned.columns)))
+}
+
+/// Adds the types that the binder has given to parameters, as clients send them. Texts may still get another.
+pub(crate) fn learn_of(planning: &Planning, known: &mut Vec<Option<SqlType>>) {
+    let sent_as = |of: Option<Type>| of.map_or(SqlType::Text, |of| of.sql_type(None));
+    learn_all(known, planning.parameter_types().into_iter().map(sent_as).collect());
 }
 
 pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {
     parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect()
-}
-
-/// Fails with 42P02 if a parameter has no value.
-pub(crate) fn check_parameters(plan: &LogicalPlan, parameters: &[ScalarValue]) -> Result<(), SqlError> {
-    let number = |name: &String| name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
-    match plan.get_parameter_names()?.iter().filter_map(number).find(|number| *number > parameters.len()) {
-        Some(number) => Err(SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"))),
-        None => Ok(()),
-    }
 }

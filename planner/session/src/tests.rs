@@ -38,7 +38,8 @@ use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::{NamedTables, Overlay, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::gap_filling::physical::Planner;
-use meridian_planner_logical::plan::{Planning, base_state, bind, output_columns};
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::maintenance::ChunkMaintenance;
 use meridian_planner_physical::prune::Target;
 use meridian_planner_physical::rules::distribute;
@@ -222,12 +223,10 @@ impl Bench {
             Statement::Refused(error) => return Err(error),
             other => panic!("{sql}: {other:?}"),
         };
-        let types: Vec<_> = parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
         let planning =
             Planning::new(&self.base, Arc::clone(&self.environment), &self.catalog).with_parameters(parameters);
-        let plan = planning.analyze(bind(planning.query(&query, &types)?, parameters)?)?;
-        let columns = output_columns(&plan)?;
-        let plan = planning.optimize(plan)?;
+        let planned = planning.query(&query)?;
+        let (columns, plan) = (planned.columns.clone(), planning.optimize(planned)?);
         let physical = self.base.query_planner().create_physical_plan(&plan, &self.base);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         Ok((columns, distribute(runtime.block_on(physical)?, self.catalog.leaves)?))

@@ -105,6 +105,9 @@ impl Dialect for Postgres {
         if taken.is_err() {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
+        if is_values(parser) {
+            return Some(subquery(parser));
+        }
         interval_of_digits(parser).map(Ok).or_else(|| self.prefix_operator(parser))
     }
 
@@ -116,11 +119,18 @@ impl Dialect for Postgres {
         }
     }
 
-    /// Parses IS DISTINCT FROM, whose right side ends before AND and OR. sqlparser would include them.
+    /// Parses the operators that sqlparser lacks, and IS DISTINCT FROM, whose right side ends before AND and OR.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         if is_isnull(parser) {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(left.clone()))));
+        }
+        if parser.parse_keyword(Keyword::COLLATE) {
+            let collated = |collation| Expr::Collate { expr: Box::new(left.clone()), collation };
+            return Some(parser.parse_object_name(false).map(collated));
+        }
+        if let Some(operator) = quantified_operator(parser) {
+            return Some(quantified(parser, left, operator));
         }
         if let Some(between) = eat_between(parser) {
             return Some(self.between(parser, left, between));
@@ -180,8 +190,70 @@ impl Dialect for Postgres {
         supports_select_wildcard_with_alias() -> bool;
         supports_comma_separated_trim() -> bool;
         supports_xml_expressions() -> bool;
+        supports_left_associative_joins_without_parens() -> bool;
         supports_comment_optimizer_hint() -> bool;
     }
+}
+
+/// The operator that comes next, if ANY, SOME or ALL follows it. sqlparser allows only a few operators there.
+fn quantified_operator(parser: &Parser) -> Option<BinaryOperator> {
+    let [operator, word, open] = parser.peek_tokens_ref();
+    let (Token::Word(word), Token::LParen) = (&word.token, &open.token) else { return None };
+    if !matches!(word.keyword, Keyword::ANY | Keyword::SOME | Keyword::ALL) {
+        return None;
+    }
+    Some(match &operator.token {
+        Token::Eq => BinaryOperator::Eq,
+        Token::Neq => BinaryOperator::NotEq,
+        Token::Lt => BinaryOperator::Lt,
+        Token::LtEq => BinaryOperator::LtEq,
+        Token::Gt => BinaryOperator::Gt,
+        Token::GtEq => BinaryOperator::GtEq,
+        other => {
+            let is_operator = |symbol: &String| symbol.chars().all(|c| PostgreSqlDialect {}.is_custom_operator_part(c));
+            BinaryOperator::Custom(Some(other.to_string()).filter(is_operator)?)
+        }
+    })
+}
+
+/// Parses `operator ANY (array or query)`.
+fn quantified(parser: &mut Parser, left: &Expr, compare_op: BinaryOperator) -> Result<Expr, ParserError> {
+    parser.advance_token();
+    let word = parser.expect_one_of_keywords(&[Keyword::ANY, Keyword::SOME, Keyword::ALL])?;
+    let is_select = matches!(keyword_at(parser, 1), Keyword::SELECT | Keyword::WITH);
+    let right = if is_select || is_values(parser) {
+        subquery(parser)?
+    } else {
+        parser.expect_token(&Token::LParen)?;
+        let array = parser.parse_expr()?;
+        parser.expect_token(&Token::RParen)?;
+        array
+    };
+    let (left, right) = (Box::new(left.clone()), Box::new(right));
+    Ok(match word {
+        Keyword::ALL => Expr::AllOp { left, compare_op, right },
+        _ => Expr::AnyOp { left, compare_op, right, is_some: word == Keyword::SOME },
+    })
+}
+
+/// Whether `(VALUES (` comes next, which sqlparser would take for the call of a function.
+fn is_values(parser: &Parser) -> bool {
+    let is_open = |ahead| parser.peek_nth_token_ref(ahead).token == Token::LParen;
+    is_open(0) && keyword_at(parser, 1) == Keyword::VALUES && is_open(2)
+}
+
+fn keyword_at(parser: &Parser, ahead: usize) -> Keyword {
+    match &parser.peek_nth_token_ref(ahead).token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+fn subquery(parser: &mut Parser) -> Result<Expr, ParserError> {
+    parser.expect_token(&Token::LParen)?;
+    let query = parser.parse_query()?;
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::Subquery(query))
 }
 
 /// Reads `INTERVAL(2) '1.239 seconds'`, where sqlparser ignores the number of digits.

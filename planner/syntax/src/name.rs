@@ -10,7 +10,7 @@ use crate::tokens::{Cursor, tokenize};
 pub const TEMPORARY: &str = "pg_temp";
 
 /// A table's name as written.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Name {
     pub schema: Option<String>,
     pub name: String,

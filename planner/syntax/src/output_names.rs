@@ -1,10 +1,8 @@
-//! Names of output columns, as PostgreSQL derives them (`FigureColname` in parse_target.c). They are added to a
-//! statement as aliases before it is planned. Repeated names get a hidden suffix, which clients never see.
-
-use std::collections::HashMap;
+//! Names of output columns, as PostgreSQL derives them (`FigureColname` in parse_target.c). In a plan, a name may have
+//! a hidden suffix that makes it unique, which clients never see.
 
 use datafusion::sql::sqlparser::ast::{
-    self, AccessExpr, CastKind, DataType, Expr, Ident, Query, Select, SelectItem, SetExpr, TimezoneInfo, Value,
+    self, AccessExpr, CastKind, DataType, Expr, Query, SelectItem, SetExpr, TimezoneInfo, Value,
 };
 
 use crate::name::identifier;
@@ -15,56 +13,6 @@ pub const HIDDEN: char = '\u{1}';
 /// The name without its hidden part, as clients see it.
 pub fn shown(name: &str) -> &str {
     name.split(HIDDEN).next().unwrap_or(name)
-}
-
-/// Names the columns of the leftmost SELECT of a query. Those are the names of the whole query.
-pub fn name_columns(query: &mut Query) {
-    let mut body = query.body.as_mut();
-    loop {
-        match body {
-            SetExpr::Select(select) => return name_select(select),
-            SetExpr::Query(inner) => body = inner.body.as_mut(),
-            SetExpr::SetOperation { left, .. } => body = left.as_mut(),
-            _ => return,
-        }
-    }
-}
-
-/// Names the unnamed columns of a SELECT list.
-pub fn name_select(select: &mut Select) {
-    let has_wildcard = select
-        .projection
-        .iter()
-        .any(|item| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)));
-    let has_unnest = select.projection.iter().any(is_unnest);
-    let mut seen: HashMap<String, usize> = HashMap::new();
-    for (index, item) in select.projection.iter_mut().enumerate() {
-        let (expr, name) = match item {
-            SelectItem::UnnamedExpr(expr) => (expr, None),
-            SelectItem::ExprWithAlias { expr, alias } => (expr, Some(identifier(alias))),
-            _ => continue,
-        };
-        let is_column = matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
-        let given = name.is_some();
-        let name = name.unwrap_or_else(|| column_name(expr));
-        let count = seen.entry(name.clone()).or_default();
-        *count += 1;
-        // A column keeps its own name and its qualifier. Beside a wildcard it needs an alias, since the wildcard may
-        // return it, too.
-        if is_column && !given && *count == 1 && !has_wildcard {
-            continue;
-        }
-        // `a[1]` is named `a`, which `unnest(a)` beside it would find, too.
-        let may_clash = has_wildcard && is_column || has_unnest && matches!(expr, Expr::CompoundFieldAccess { .. });
-        let alias = if *count > 1 || (may_clash && !given) { format!("{name}{HIDDEN}{index}") } else { name };
-        let expr = expr.clone();
-        *item = SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', alias) };
-    }
-}
-
-fn is_unnest(item: &SelectItem) -> bool {
-    let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { return false };
-    column_name(expr) == "unnest"
 }
 
 /// PostgreSQL's name for an expression without an alias.
@@ -181,23 +129,5 @@ mod tests {
         check("true", "bool");
         check("-a", "?column?");
         check("sum(a) OVER ()", "sum");
-    }
-
-    #[test]
-    fn names_that_occur_twice_are_told_apart_and_shown_alike() {
-        let query = crate::trees::parse_query_text("SELECT a, a, count(*), count(b) FROM t").unwrap();
-        let mut query = (*query).clone();
-        name_columns(&mut query);
-        let SetExpr::Select(select) = query.body.as_ref() else { panic!() };
-        let aliases: Vec<_> = select
-            .projection
-            .iter()
-            .map(|item| match item {
-                SelectItem::ExprWithAlias { alias, .. } => alias.value.clone(),
-                other => other.to_string(),
-            })
-            .collect();
-        assert_eq!(aliases, ["a", "a\u{1}1", "count", "count\u{1}3"]);
-        assert_eq!(shown(&aliases[1]), "a");
     }
 }

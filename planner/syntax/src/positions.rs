@@ -1,46 +1,49 @@
-//! Positions for errors about names. Plans do not know the text that they came from, so the name is looked up in it.
+//! Positions of errors. The binder knows the line and column of a token, but not the text that they refer to.
 
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
-use meridian_planner_base::error::SqlError;
-use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_TABLE};
+use datafusion::sql::sqlparser::tokenizer::{Location, Token};
+use meridian_planner_base::error::{Place, SqlError};
 
 use crate::tokens::{position_of, tokenize};
 
 /// Longest text that is searched. Its tokens take some 50 times as much memory.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Adds the position at which `text` first uses the unknown or ambiguous name of `error`.
+/// Turns the place of `error` into its position in `text`. An error with a context comes from another text, such as the
+/// body of a function.
 pub fn locate(mut error: SqlError, text: &str) -> SqlError {
-    if error.position.is_none() && text.len() <= TEXT_BYTES_MAX {
-        error.position = name_in(&error).and_then(|name| first_use(name, text));
+    if let Some(place) = error.place.take()
+        && error.position.is_none()
+        && error.context.is_none()
+        && text.len() <= TEXT_BYTES_MAX
+    {
+        error.position = position_at(*place, text);
     }
     error
 }
 
-fn name_in(error: &SqlError) -> Option<&str> {
-    match (error.sqlstate.as_str(), error.message.split('"').nth(1)) {
-        (UNDEFINED_TABLE | AMBIGUOUS_COLUMN | UNDEFINED_COLUMN, Some(quoted)) => Some(quoted),
-        (UNDEFINED_COLUMN, None) => error.message.strip_prefix("column ")?.split(' ').next(),
-        (UNDEFINED_FUNCTION, _) => error.message.strip_prefix("function ")?.split([' ', '(']).next(),
-        _ => None,
-    }
-}
-
-fn first_use(name: &str, text: &str) -> Option<usize> {
+/// `None` if no token starts at the place, as in a statement that Meridian has composed itself.
+fn position_at(place: Place, text: &str) -> Option<usize> {
     let tokens = tokenize(text).ok()?;
-    let parts: Vec<&str> = name.split('.').flat_map(|part| [".", part]).skip(1).collect();
-    let is_use = |window: &&[TokenWithSpan]| {
-        !is(&window[0], ".")
-            && !is(&window[0], "as")
-            && window[1..].iter().zip(&parts).all(|(token, part)| is(token, part))
+    let start = Location { line: place.line.into(), column: place.column.into() };
+    let at = tokens.iter().position(|token| token.span.start == start)?;
+    let token = match place.is_before {
+        true => tokens[..at].iter().rfind(|token| !matches!(token.token, Token::LParen | Token::RParen))?,
+        false => &tokens[at],
     };
-    tokens.windows(parts.len() + 1).find(is_use).map(|window| position_of(text, window[1].span.start))
+    Some(position_of(text, token.span.start))
 }
 
-fn is(token: &TokenWithSpan, part: &str) -> bool {
-    match &token.token {
-        Token::Word(word) if word.quote_style.is_some() => word.value == part,
-        Token::Word(word) => word.value.to_lowercase() == part,
-        other => *other == Token::Period && part == ".",
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_become_positions() {
+        let error = |line, column, is_before| SqlError::unsupported("x").at(Some(Place { line, column, is_before }));
+        let position = |error| locate(error, "SELECT 'é',\n a + (b)").position;
+        assert_eq!(position(error(2, 2, false)), Some(14));
+        assert_eq!(position(error(2, 7, true)), Some(16));
+        assert_eq!(position(error(1, 2, false)), None);
+        assert_eq!(position(error(2, 2, false).with_context("SQL function \"f\"")), None);
     }
 }

@@ -1,14 +1,28 @@
 //! Clauses that sqlparser reads in one spelling only. Their tokens are brought into that spelling.
 
-use datafusion::sql::sqlparser::ast::{Expr, TableFactor};
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    AccessExpr, Expr, Select, SelectItem, SelectItemQualifiedWildcardKind, Statement, TableFactor, VisitorMut,
+    WildcardAdditionalOptions,
+};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::dialect::Postgres;
+use crate::walk::WalkMut;
 
 /// The table hint that stands for ONLY, which sqlparser does not know.
 const ONLY_HINT: &str = "meridian.only";
+
+/// The name of the argument that is written after VARIADIC.
+pub const VARIADIC: &str = "meridian.variadic";
+/// The qualifier of a last name in the list of USING, which stands for the alias in `USING (id) AS j`.
+pub const USING_ALIAS: &str = "meridian.alias";
+
+/// The field that stands for the star in `(record).*`. No client can write this name without quotes.
+const ALL_FIELDS: &str = "*";
 
 /// Options of a sequence in the order that sqlparser demands.
 const SEQUENCE_OPTIONS: [Keyword; 6] =
@@ -58,6 +72,16 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                     [TokenWithSpan::new(Token::LParen, span), default, TokenWithSpan::new(Token::RParen, span)],
                 );
             }
+            [Keyword::USING, ..] if is(&tokens, at + 1, &Token::LParen) => alias_into_list(&mut tokens, at + 1),
+            [Keyword::TRIM, ..] if is(&tokens, at + 1, &Token::LParen) => trim_to_call(&mut tokens, at),
+            [_, Keyword::VARIADIC, _] if matches!(tokens[at].token, Token::LParen | Token::Comma) => {
+                let span = tokens[at + 1].span;
+                let named = [Token::make_word(VARIADIC, Some('"')), Token::RArrow];
+                tokens.splice(at + 1..at + 2, named.map(|token| TokenWithSpan::new(token, span)));
+            }
+            _ if selects_all_fields(&tokens[at..]) => {
+                tokens[at + 2].token = Token::make_word(ALL_FIELDS, None);
+            }
             _ => {}
         }
         at += 1;
@@ -69,6 +93,65 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
 pub fn is_only(factor: &TableFactor) -> bool {
     let TableFactor::Table { with_hints, .. } = factor else { return false };
     matches!(with_hints.as_slice(), [Expr::Identifier(hint)] if hint.value == ONLY_HINT)
+}
+
+/// Turns each `(record).*` of a SELECT list into a wildcard. `written` are the tokens before [`respelled`].
+pub(crate) fn restore_wildcards(statement: &mut Statement, written: &[TokenWithSpan]) {
+    if written.windows(3).any(selects_all_fields) {
+        let _ = statement.walk_mut(&mut Wildcards);
+    }
+}
+
+struct Wildcards;
+
+impl VisitorMut for Wildcards {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(Expr::CompoundFieldAccess { root, access_chain }) = item
+                && let [AccessExpr::Dot(Expr::Identifier(field))] = access_chain.as_slice()
+                && (field.value.as_str(), field.quote_style) == (ALL_FIELDS, None)
+            {
+                let record = SelectItemQualifiedWildcardKind::Expr(root.as_ref().clone());
+                *item = SelectItem::QualifiedWildcard(record, WildcardAdditionalOptions::default());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn selects_all_fields(tokens: &[TokenWithSpan]) -> bool {
+    is(tokens, 0, &Token::RParen) && is(tokens, 1, &Token::Period) && is(tokens, 2, &Token::Mul)
+}
+
+/// Turns `USING (a, b) AS j` into `USING (a, b, mark.j)`. The USING of DELETE and MERGE has no list of names.
+fn alias_into_list(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let is_word = |at: usize| tokens.get(at).is_some_and(|token| matches!(token.token, Token::Word(_)));
+    let mut close = open + 2;
+    while is_word(close - 1) && is(tokens, close, &Token::Comma) {
+        close += 2;
+    }
+    let is_list = is_word(close - 1) && is(tokens, close, &Token::RParen);
+    if !is_list || !is_word(close + 2) || keyword(&tokens[close + 1]) != Keyword::AS {
+        return;
+    }
+    let TokenWithSpan { token: alias, span } = tokens[close + 2].clone();
+    let last = [Token::Comma, Token::make_word(USING_ALIAS, Some('"')), Token::Period, alias, Token::RParen];
+    tokens.splice(close..close + 3, last.map(|token| TokenWithSpan::new(token, span)));
+}
+
+/// Turns `trim(LEADING FROM x)` into `ltrim(x)`. sqlparser demands characters before FROM.
+fn trim_to_call(tokens: &mut Vec<TokenWithSpan>, at: usize) {
+    let (name, words) = match [2, 3].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword)) {
+        [Keyword::FROM, _] => ("btrim", 1),
+        [Keyword::BOTH, Keyword::FROM] => ("btrim", 2),
+        [Keyword::LEADING, Keyword::FROM] => ("ltrim", 2),
+        [Keyword::TRAILING, Keyword::FROM] => ("rtrim", 2),
+        _ => return,
+    };
+    tokens[at].token = Token::make_word(name, None);
+    tokens.drain(at + 2..at + 2 + words);
 }
 
 fn precedes_table(tokens: &[TokenWithSpan], at: usize) -> bool {
@@ -142,7 +225,7 @@ fn quoted(tokens: &[TokenWithSpan], quote: char) -> Token {
     Token::make_word(&tokens.iter().map(text).collect::<Vec<_>>().join(" "), Some(quote))
 }
 
-fn keyword(token: &TokenWithSpan) -> Keyword {
+pub(crate) fn keyword(token: &TokenWithSpan) -> Keyword {
     match &token.token {
         Token::Word(word) => word.keyword,
         _ => Keyword::NoKeyword,

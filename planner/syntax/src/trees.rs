@@ -10,7 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
 use crate::dialect::Postgres;
-use crate::spellings::respelled;
+use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
@@ -32,7 +32,7 @@ pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     let tokens = tokenize(text)?;
     let dialect = Postgres::for_tokens(tokens.len());
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens.clone());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(respelled(with_selects(&tokens)));
     let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
     Ok(expr)
 }
@@ -42,12 +42,13 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
         .with_tokens_with_locations(respelled(with_selects(tokens)));
-    let statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
+    let mut statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let token = tokens.iter().find(|token| token.span == next.span);
         return Err(syntax_error(text, token.or(Some(&next))));
     }
+    restore_wildcards(&mut statement, tokens);
     Ok(statement)
 }
 
@@ -78,12 +79,23 @@ pub(crate) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
     }
 }
 
-/// Spells out `TABLE t` as `SELECT * FROM t` at the start of a query or subquery.
+/// Spells out `TABLE t` as `SELECT * FROM t` where a query may start.
 fn with_selects(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    use Keyword::{ALL, AS, DISTINCT, EXCEPT, INSERT, INTERSECT, RETURNING, SELECT, TABLE, UNION};
     let mut spelt: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    // Once the statement's own list of columns has begun, `table` may be the label of a column.
+    let (mut depth, mut has_labels) = (0, false);
     for token in tokens {
-        let is_table = matches!(&token.token, Token::Word(word) if word.keyword == Keyword::TABLE);
-        if is_table && spelt.last().is_none_or(|before| before.token == Token::LParen) {
+        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        has_labels |= depth == 0 && matches!(keyword(token), SELECT | RETURNING);
+        let precedes_query = |before: &TokenWithSpan| match (&before.token, keyword(before)) {
+            (Token::LParen, _) | (_, UNION | INTERSECT | EXCEPT | ALL | DISTINCT) => true,
+            _ if has_labels || depth > 0 => false,
+            (Token::RParen, _) | (_, AS) => true,
+            (Token::Word(_), _) => keyword(&tokens[0]) == INSERT,
+            _ => false,
+        };
+        if keyword(token) == TABLE && spelt.last().is_none_or(precedes_query) {
             let words = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")];
             spelt.extend(words.map(|word| TokenWithSpan::new(word, token.span)));
         } else {
@@ -97,4 +109,29 @@ fn location_in(message: &str) -> Option<Location> {
     let (_, place) = message.rsplit_once(" at Line: ")?;
     let (line, column) = place.split_once(", Column: ")?;
     Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn postgresqls_spellings_are_read_and_survive_printing() {
+        let check = |sql: &str, expected: &str| {
+            assert_eq!(parse_query_text(sql).unwrap().to_string(), expected);
+            assert_eq!(parse_query_text(expected).unwrap().to_string(), expected);
+        };
+        let kept = |sql: &str| check(sql, sql);
+        check("SELECT f(1, VARIADIC a)", r#"SELECT f(1, "meridian.variadic" => a)"#);
+        check("SELECT 1 FROM a JOIN b USING (x) AS j", r#"SELECT 1 FROM a JOIN b USING(x, "meridian.alias".j)"#);
+        check("SELECT trim(both from a), trim(leading from a, 'x')", "SELECT btrim(a), ltrim(a, 'x')");
+        check("TABLE a UNION ALL TABLE b", "SELECT * FROM a UNION ALL SELECT * FROM b");
+        check("WITH a AS (SELECT 1) TABLE a", "WITH a AS (SELECT 1) SELECT * FROM a");
+        check("SELECT 1 FROM a JOIN b JOIN c ON x ON y", "SELECT 1 FROM a JOIN (b JOIN c ON x) ON y");
+        kept("SELECT 1 AS table FROM a");
+        kept("SELECT a IN (VALUES (1), (2)), a > ALL(VALUES (1), (2)), (VALUES (1))");
+        kept("SELECT a @> ANY(b), a && ALL(SELECT b)");
+        kept(r#"SELECT a::TEXT COLLATE "C" < b"#);
+        kept("SELECT (f(x)).*, (a).b");
+    }
 }

@@ -147,7 +147,7 @@ pub fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlError> {
 }
 
 /// The number of digits in a time type. A number above the maximum counts as the maximum, as in PostgreSQL.
-fn kept_digits(digits: u64) -> u8 {
+pub fn kept_digits(digits: u64) -> u8 {
     u8::try_from(digits).unwrap_or(DIGITS_MAX).min(DIGITS_MAX)
 }
 

@@ -68,7 +68,6 @@ async fn what_nests_too_deep_is_refused_soon() {
     };
     for statement in [
         nested("(SELECT ", "1", ")", 40),
-        nested("coalesce(", "n", ", 1)", 30),
         nested("NOT (", "true", ")", 200),
         nested("", "n", " + 1", 400),
         nested("", "n", "::text || 'a'", 400),
@@ -78,7 +77,7 @@ async fn what_nests_too_deep_is_refused_soon() {
         assert_eq!(sql.fail(&statement).await.0, "54001", "{statement:.80}");
         assert!(begin.elapsed() < SOON, "{:?}: {statement:.80}", begin.elapsed());
     }
-    assert_eq!(sql.one("SELECT count(*) FROM h").await, "3");
+    assert_eq!(sql.rows(&nested("coalesce(", "n", ", 1)", 30)).await.len(), 3);
     node.assert_no_panic();
 }
 

@@ -1,4 +1,4 @@
-//! A routine with its types resolved, and the choice among routines of one name.
+//! A routine with its types resolved, and the choice among the procedures of a CALL. The binder chooses functions.
 
 use std::sync::Arc;
 
@@ -41,6 +41,11 @@ pub struct Candidate {
 }
 
 impl Callee {
+    /// The parameters that a call has arguments for, with their positions. CALL lists the outputs, too.
+    pub(crate) fn passed(&self) -> impl Iterator<Item = (usize, &Parameter)> {
+        self.routine.parameters.iter().enumerate().filter(|(_, of)| of.is_input() || self.routine.is_procedure)
+    }
+
     pub fn outputs(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.types.len()).filter(|place| self.routine.parameters[*place].is_output())
     }
@@ -59,10 +64,7 @@ impl Callee {
 
 impl Candidate {
     pub(crate) fn new(callee: Arc<Callee>, arguments: &[Option<String>]) -> Option<Self> {
-        let routine = &callee.routine;
-        // CALL lists the outputs, too.
-        let is_passed = |(_, of): &(usize, &Parameter)| of.is_input() || routine.is_procedure;
-        let mut open: Vec<_> = routine.parameters.iter().enumerate().filter(is_passed).collect();
+        let mut open: Vec<_> = callee.passed().collect();
         let mut places = Vec::with_capacity(arguments.len());
         for name in arguments {
             let at = open.iter().position(|(_, of)| name.is_none() || of.name == *name)?;

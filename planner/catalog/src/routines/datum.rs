@@ -9,7 +9,7 @@ use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::record_field;
-use meridian_planner_logical::types::enums::Enums;
+use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::routines::{literal, qualified};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;

@@ -4,25 +4,26 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray, StructArray, new_empty_array};
+use arrow::array::{Array, ArrayRef, ListArray, StructArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Result, ScalarValue, internal_err};
+use arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_logical::types::enums::Enums;
-use meridian_planner_syntax::routines::calls::{Binding, CallName, Place};
+use meridian_planner_binder::registry::{self, Absent, Function, Handle, Implementation, Kind, Parameter, Pattern};
+use meridian_planner_binder::types::{self, Enums, Field, record_of};
+use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
-use super::callee::{Callee, Candidate, Declared, choose};
-use super::datum::{Datum, Type, record_text};
-use crate::statement_catalog::StatementCatalog;
+use super::callee::{Callee, Candidate, Declared};
+use super::datum::{Datum, Type};
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
 pub trait Host: fmt::Debug + Send + Sync {
@@ -52,51 +53,6 @@ pub struct Results {
 }
 
 impl StatementCatalog {
-    pub(crate) fn bind_call(
-        &self,
-        call: &CallName,
-        place: Place,
-        environment: &Arc<Environment>,
-    ) -> Result<Option<Binding>, SqlError> {
-        let Some(candidates) = self.candidates(call, false)? else { return Ok(None) };
-        let first = &candidates[0].callee;
-        if first.result == Declared::Trigger {
-            return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
-        }
-        let names = column_names(first, place);
-        if candidates.iter().any(|other| column_names(&other.callee, place) != names) {
-            return Err(SqlError::unsupported(format!(
-                "overloads of function {} return different columns",
-                call.name.name
-            ))
-            .with_hint("Give the functions different names or numbers of arguments."));
-        }
-        let is_volatile = candidates.iter().any(|of| of.callee.routine.stability.is_none());
-        if is_volatile {
-            self.host()?.expect_writes();
-        }
-        let types = if let [only] = candidates.as_slice() {
-            only.types().map(|of| of.sql.clone()).collect()
-        } else {
-            Vec::new()
-        };
-        // DataFusion evaluates a stable function of constants while it plans, which lets chunks be pruned. Rows would
-        // become a constant of any size.
-        let volatility = match first.routine.stability {
-            _ if is_volatile || !names.is_empty() => Volatility::Volatile,
-            Some("IMMUTABLE") => Volatility::Immutable,
-            _ => Volatility::Stable,
-        };
-        let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], volatility);
-        let name =
-            call.arguments.iter().flatten().fold(first.routine.path(), |name, argument| format!("{name} {argument}"));
-        let (call, catalog, environment) = (call.clone(), self.clone(), Arc::clone(environment));
-        let function =
-            UserFunction { name, call, place, candidates, catalog, environment, signature, failures: Mutex::default() };
-        let columns = names.into_iter().enumerate().map(|(position, name)| (name, RecordField::at(position))).collect();
-        Ok(Some(Binding { function: Arc::new(function.into()), columns, types }))
-    }
-
     /// Calls a routine for a built-in function. The routine cannot write.
     pub(crate) fn call_once(
         &self,
@@ -146,23 +102,99 @@ pub fn is_user_function(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<UserFunction>().is_some()
 }
 
-/// Names of the columns of a call's rows; empty if the call has a single value.
-fn column_names(callee: &Callee, place: Place) -> Vec<Option<String>> {
-    match place {
-        Place::Expression => vec![None; usize::from(callee.routine.returns_set)],
-        Place::From { with_ordinality } => {
-            let ordinality = with_ordinality.then(|| Some("ordinality".to_owned()));
-            callee.columns().into_iter().map(|(name, _)| name).chain(ordinality).collect()
+/// A routine as the binder sees it.
+pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
+    let parameters = callee.passed().map(|(place, parameter)| Parameter {
+        name: parameter.name.clone(),
+        of: Pattern::Exact(bound_type(&callee.types[place], enums)),
+        absent: if parameter.default.is_some() { Absent::Omitted } else { Absent::Refused },
+        is_variadic: false,
+    });
+    let (routine, columns) = (&callee.routine, callee.columns());
+    let result = match &callee.result {
+        Declared::Void => types::Type::Catalog(CatalogType::Void),
+        Declared::Row(fields) => {
+            types::Type::record(fields.iter().map(|(name, of)| Field::new(name, result_type(of, enums))).collect())
         }
+        _ => result_type(&columns[0].1, enums),
+    };
+    Function {
+        name: routine.name.name.clone(),
+        schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
+        kind: if routine.is_procedure { Kind::Procedure } else { Kind::Scalar },
+        parameters: parameters.collect(),
+        result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),
+        result: Pattern::Exact(result),
+        returns_set: routine.returns_set,
+        volatility: match routine.stability {
+            None => registry::Volatility::Effects,
+            Some("IMMUTABLE") => registry::Volatility::Immutable,
+            Some(_) => registry::Volatility::Stable,
+        },
+        is_extension: false,
+        implementation: Implementation::Routine(callee),
+        description: "",
     }
+}
+
+/// The kernel for a routine that was [`described`], with arguments for the described parameters at `places`.
+pub(crate) fn kernel_of(
+    routine: &Handle,
+    places: &[usize],
+    catalog: &StatementCatalog,
+    environment: &Arc<Environment>,
+) -> Result<Arc<ScalarUDF>, SqlError> {
+    let callee: Arc<Callee> =
+        Arc::clone(routine).downcast().map_err(|_| SqlError::new(INTERNAL_ERROR, "a call has lost its routine"))?;
+    if callee.result == Declared::Trigger {
+        return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
+    }
+    if callee.routine.stability.is_none() {
+        catalog.host()?.expect_writes();
+    }
+    // DataFusion evaluates a stable function of constants while it plans, which lets chunks be pruned. A set would
+    // become a constant of any size.
+    let volatility = match callee.routine.stability.filter(|_| !callee.routine.returns_set) {
+        None => Volatility::Volatile,
+        Some("IMMUTABLE") => Volatility::Immutable,
+        Some(_) => Volatility::Stable,
+    };
+    let passed: Vec<usize> = callee.passed().map(|(place, _)| place).collect();
+    let function = UserFunction {
+        name: callee.routine.path(),
+        candidate: Candidate { callee, places: places.iter().map(|place| passed[*place]).collect() },
+        catalog: catalog.clone(),
+        environment: Arc::clone(environment),
+        signature: Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], volatility),
+        failures: Mutex::default(),
+    };
+    Ok(Arc::new(function.into()))
+}
+
+fn bound_type(of: &Type, enums: &Enums) -> types::Type {
+    let named = of.name.as_deref().and_then(|name| {
+        let as_enum = || enums.0.iter().find(|of| qualified(&of.namespace, &of.name) == name).cloned();
+        CatalogType::parse(name).map(types::Type::of_catalog).or_else(|| as_enum().map(types::Type::Enum))
+    });
+    named.unwrap_or_else(|| types::Type::of_sql(&of.sql).0)
+}
+
+/// A routine holds an array of OIDs as one text, and returns that text.
+fn result_type(of: &Type, enums: &Enums) -> types::Type {
+    match bound_type(of, enums) {
+        types::Type::Array(_) if of.name.is_some() => types::Type::Text,
+        other => other,
+    }
+}
+
+fn is_row(callee: &Callee) -> bool {
+    matches!(callee.result, Declared::Row(_))
 }
 
 struct UserFunction {
     /// The name with its schema, so that no rule takes the function for a built-in one.
     name: String,
-    call: CallName,
-    place: Place,
-    candidates: Vec<Candidate>,
+    candidate: Candidate,
     catalog: StatementCatalog,
     environment: Arc<Environment>,
     signature: Signature,
@@ -171,68 +203,45 @@ struct UserFunction {
 }
 
 impl UserFunction {
-    fn chosen(&self, arguments: &[FieldRef]) -> Result<&Candidate, SqlError> {
-        let of = |field: &FieldRef| {
-            (!field.data_type().is_null()).then(|| Type::of_field(field, &Enums::default())).transpose()
-        };
-        choose(&self.candidates, &self.call, &arguments.iter().map(of).collect::<Result<Vec<_>, _>>()?)
-    }
-
-    fn field(&self, callee: &Callee) -> Field {
-        let mut fields: Vec<Field> = match (&callee.result, self.place) {
-            (Declared::Void, _) => vec![CatalogType::Void.field("", true)],
-            (Declared::Row(_), Place::Expression) => vec![SqlType::Text.field("", true)],
-            _ => callee.columns().iter().map(|(_, of)| of.sql.field("", true)).collect(),
-        };
-        match self.place {
-            Place::Expression if !callee.routine.returns_set => return fields.remove(0).with_name(&self.name),
-            Place::From { with_ordinality: true } => fields.push(SqlType::Int8.field("", true)),
-            _ => {}
-        }
-        let fields = fields.into_iter().enumerate().map(|(position, field)| field.with_name(format!("c{position}")));
-        Field::new(&self.name, DataType::new_list(DataType::Struct(fields.collect()), true), true)
-    }
-
     fn run(&self, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
-        let (candidate, count) = (self.chosen(&args.arg_fields)?, args.number_rows);
+        let (candidate, count) = (&self.candidate, args.number_rows);
         self.catalog.check_execute(&candidate.callee, &self.environment.user)?;
         if count == 0 {
             return Ok(new_empty_array(args.return_type()));
         }
         let mut arguments = Vec::with_capacity(args.args.len());
-        for (values, field) in args.args.iter().zip(&args.arg_fields) {
-            arguments.push(Datum::new(&values.to_array(count)?, Type::of_field(field, &Enums::default())?)?);
+        for ((values, field), wanted) in args.args.iter().zip(&args.arg_fields).zip(candidate.types()) {
+            arguments.push(Datum::new(&values.to_array(count)?, argument_type(field, wanted)?)?);
         }
         let results =
             self.catalog.host()?.call(Calls { candidate, arguments, count }, &self.catalog, &self.environment)?;
-        self.array_of(&candidate.callee, results)
+        array_of(results, args.return_type(), self.candidate.callee.routine.returns_set)
     }
+}
 
-    fn array_of(&self, callee: &Callee, Results { columns, counts }: Results) -> Result<ArrayRef, SqlError> {
-        let mut arrays: Vec<ArrayRef> = columns.iter().map(|column| Arc::clone(&column.values)).collect();
-        if self.place == Place::Expression && matches!(callee.result, Declared::Row(_)) {
-            let text = |row| {
-                let fields: Vec<Datum> = columns.iter().map(|column| column.row(row)).collect();
-                (!fields.iter().all(Datum::is_null)).then(|| record_text(&fields, &self.environment.format))
-            };
-            arrays = vec![Arc::new((0..counts.iter().sum()).map(text).collect::<StringArray>())];
-        }
-        if self.place == (Place::From { with_ordinality: true }) {
-            arrays.push(Arc::new(counts.iter().flat_map(|count| 1..=*count as i64).collect::<Int64Array>()));
-        }
-        if let DataType::List(item) = self.field(callee).data_type()
-            && let DataType::Struct(fields) = item.data_type()
-        {
-            let records = Arc::new(StructArray::try_new(fields.clone(), arrays, None)?);
-            return Ok(Arc::new(ListArray::try_new(
-                Arc::clone(item),
-                OffsetBuffer::from_lengths(counts),
-                records,
-                None,
-            )?));
-        }
-        Ok(arrays.remove(0))
+/// The plan has cast an argument to its parameter's type, except for lengths and digits. The session applies those.
+fn argument_type(field: &FieldRef, wanted: &Type) -> Result<Type, SqlError> {
+    let has_limits = |of: &SqlType| types::Type::of_sql(of).1.is_some();
+    if *field.data_type() == wanted.sql.arrow() && !has_limits(&wanted.sql) {
+        return Ok(wanted.clone());
     }
+    Type::of_field(field, &Enums::default())
+}
+
+/// One value for each call. A row whose fields are all NULL is NULL itself.
+fn array_of(Results { columns, counts }: Results, of: &DataType, is_set: bool) -> Result<ArrayRef, SqlError> {
+    let mut arrays: Vec<ArrayRef> = columns.into_iter().map(|column| column.values).collect();
+    let item = if let (DataType::List(item), true) = (of, is_set) { Some(item) } else { None };
+    let values = match item.map_or(of, |item| item.data_type()) {
+        DataType::Struct(fields) => {
+            let is_there = |row| arrays.iter().any(|array| array.is_valid(row));
+            let nulls = (0..counts.iter().sum()).map(is_there).collect();
+            Arc::new(StructArray::try_new(fields.clone(), arrays, Some(nulls))?)
+        }
+        _ => arrays.remove(0),
+    };
+    let Some(item) = item else { return Ok(values) };
+    Ok(Arc::new(ListArray::try_new(Arc::clone(item), OffsetBuffer::from_lengths(counts), values, None)?))
 }
 
 impl fmt::Debug for UserFunction {
@@ -243,7 +252,7 @@ impl fmt::Debug for UserFunction {
 
 impl PartialEq for UserFunction {
     fn eq(&self, other: &Self) -> bool {
-        (&self.name, &self.call.arguments, self.place) == (&other.name, &other.call.arguments, other.place)
+        (self.candidate.callee.oid, &self.candidate.places) == (other.candidate.callee.oid, &other.candidate.places)
     }
 }
 
@@ -265,11 +274,10 @@ impl ScalarUDFImpl for UserFunction {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        internal_err!("the type of {} depends on the fields of its arguments", self.name)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(Arc::new(self.field(&self.chosen(args.arg_fields).map_err(external)?.callee)))
+        let callee = &self.candidate.callee;
+        let mut types = callee.columns().into_iter().map(|(_, of)| of.sql.arrow());
+        let row = if is_row(callee) { record_of(types) } else { types.next().unwrap_or(DataType::Utf8) };
+        Ok(if callee.routine.returns_set { DataType::new_list(row, true) } else { row })
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -286,53 +294,5 @@ impl ScalarUDFImpl for UserFunction {
             failures().extend(constants.map(|constants| (constants, error.clone())));
             external(error)
         })
-    }
-}
-
-/// Takes one field from the records of a function, with its SQL type.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct RecordField {
-    name: String,
-    position: usize,
-    signature: Signature,
-}
-
-impl RecordField {
-    fn at(position: usize) -> Arc<ScalarUDF> {
-        Arc::new(
-            Self { name: format!("field{position}"), position, signature: Signature::any(1, Volatility::Immutable) }
-                .into(),
-        )
-    }
-
-    fn field(&self, record: &DataType) -> Result<FieldRef> {
-        match record {
-            DataType::Struct(fields) if self.position < fields.len() => Ok(Arc::clone(&fields[self.position])),
-            other => internal_err!("{other} has no {}", self.name),
-        }
-    }
-}
-
-impl ScalarUDFImpl for RecordField {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        Ok(self.field(&types[0])?.data_type().clone())
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        self.field(args.arg_fields[0].data_type())
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let records = args.args[0].to_array(args.number_rows)?;
-        self.field(records.data_type())?;
-        Ok(ColumnarValue::Array(Arc::clone(records.as_struct().column(self.position))))
     }
 }

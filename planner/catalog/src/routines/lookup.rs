@@ -7,7 +7,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
-use meridian_planner_logical::plan::Relations;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::CallName;
 use meridian_planner_syntax::routines::qualified;
@@ -125,30 +125,27 @@ impl StatementCatalog {
         Ok(Callee { oid, owner, routine, types, result })
     }
 
-    /// The functions or procedures that a call may mean; `None` if no routine has the name.
-    pub fn candidates(&self, call: &CallName, is_procedure: bool) -> Result<Option<Vec<Candidate>>, SqlError> {
-        let callees = if call.name.name == DISTRIBUTED_EXEC
-            && call.name.schema.as_deref().is_none_or(|schema| schema == PUBLIC)
-        {
-            vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]
-        } else {
-            self.routines(&call.name).iter().map(|object| self.callee(object)).collect::<Result<_, _>>()?
-        };
-        if callees.is_empty() {
-            return Ok(None);
+    /// The routines of a name. The built-in `distributed_exec` is a procedure or a function, as the caller needs it.
+    pub(crate) fn callees(&self, name: &Name, is_procedure: bool) -> Result<Vec<Arc<Callee>>, SqlError> {
+        if name.name == DISTRIBUTED_EXEC && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) {
+            return Ok(vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]);
         }
+        self.routines(name).iter().map(|object| self.callee(object)).collect()
+    }
+
+    /// The procedures that a CALL may mean.
+    pub fn procedures(&self, call: &CallName) -> Result<Vec<Candidate>, SqlError> {
+        let callees = self.callees(&call.name, true)?;
         if call.arguments.windows(2).any(|pair| pair[0].is_some() && pair[1].is_none()) {
             return Err(SqlError::new(SYNTAX_ERROR, "positional argument cannot follow named argument"));
         }
         let fitting = callees.into_iter().filter_map(|callee| Candidate::new(callee, &call.arguments));
-        let (right, wrong): (Vec<_>, Vec<_>) = fitting.partition(|of| of.callee.routine.is_procedure == is_procedure);
+        let (right, wrong): (Vec<_>, Vec<_>) = fitting.partition(|of| of.callee.routine.is_procedure);
         match wrong.first().map(|of| of.callee.routine.signature()) {
-            _ if !right.is_empty() => Ok(Some(right)),
-            Some(name) if is_procedure => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is not a procedure"))
+            _ if !right.is_empty() => Ok(right),
+            Some(name) => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is not a procedure"))
                 .with_hint("To call a function, use SELECT.")),
-            Some(name) => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is a procedure"))
-                .with_hint("To call a procedure, use CALL.")),
-            None => Err(no_routine(if is_procedure { "procedure" } else { "function" }, call, &[])),
+            None => Err(no_routine("procedure", call, &[])),
         }
     }
 

@@ -14,7 +14,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::calls::no_such_function;
 use meridian_proto::SqlType;
 

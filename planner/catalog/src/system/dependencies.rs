@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::walk::visit_relations;

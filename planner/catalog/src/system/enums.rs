@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_planner_logical::plan::Relations;
-use meridian_planner_logical::types::enums::EnumType;
+use meridian_planner_binder::types::EnumType;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 
 use super::relations::schemas;

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::tokens::{Cursor, tokenize};
 use meridian_proto::RoleId;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};

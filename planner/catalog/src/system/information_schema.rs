@@ -123,7 +123,7 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
 }
 
 fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
-    let (database, enums) = (catalog.database.as_str(), meridian_planner_logical::plan::Relations::enums(catalog));
+    let (database, enums) = (catalog.database.as_str(), meridian_planner_logical::relations::Relations::enums(catalog));
     let row = |column: &ColumnRow| {
         let own_type = enums.by_oid(column.type_oid);
         let identity = match column.generated {

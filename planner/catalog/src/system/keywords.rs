@@ -10,9 +10,10 @@ use meridian_proto::SqlType;
 
 use crate::virtual_table::{Row, VirtualTable, text};
 
-pub(crate) const KEYWORDS: &str = "pg_get_keywords";
+/// The table in `pg_catalog` that the function reads. `pg_class` does not list it.
+pub(super) const TABLE: &str = "meridian.keywords";
 
-pub(crate) fn keywords() -> Arc<dyn TableProvider> {
+pub(super) fn table() -> Arc<dyn TableProvider> {
     let columns = [
         ("word", SqlType::Text),
         ("catcode", SqlType::Text),

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::RoleId;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};

@@ -2,7 +2,7 @@
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_proto::RoleId;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::{DATABASE_OID, ObjectClass, Privileges};

@@ -6,7 +6,7 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
-use meridian_planner_logical::plan::Relations;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};

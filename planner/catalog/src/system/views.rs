@@ -3,8 +3,8 @@
 use chrono::Utc;
 use meridian_planner_base::activity::{Kept, KeptKind};
 use meridian_planner_base::settings::listing::Listed;
-use meridian_planner_logical::rewrite::views::map_relations;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::relation_names::map_relations;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::zone::{Database, Zone};
 

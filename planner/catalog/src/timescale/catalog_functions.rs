@@ -27,21 +27,21 @@ use datafusion::logical_expr::{
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::record_field;
-use meridian_planner_logical::set_function::SetFunction;
 use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 
-pub(crate) use self::data_nodes::node_row;
-pub(crate) use self::jobs::alter_job;
+pub use self::chunk_lists::time_bound;
 use self::policies::Policy;
 pub use self::policies::{call_of, refresh_of_job};
 pub(crate) use self::views::{JobView, job_errors, job_stats, jobs_view, policy_columns, policy_rows};
+use super::chunk_rows::Sizes;
 use crate::statement_catalog::StatementCatalog;
 
 /// One call of a function.
@@ -70,7 +70,7 @@ enum Returns {
     Void,
     /// A record, as text.
     Record,
-    /// The rows of a set or the fields of a record, as an array of texts.
+    /// The rows of a set, as an array of texts.
     List,
 }
 
@@ -89,6 +89,7 @@ const FUNCTIONS: &[Function] = &[
     function("attach_tablespace", Returns::Void, |call| dimensions::attach_tablespace(call).boxed()),
     function("detach_tablespace", Returns::Int4, |call| dimensions::detach_tablespace(call).boxed()),
     function("detach_tablespaces", Returns::Int4, |call| dimensions::detach_tablespaces(call).boxed()),
+    function("show_tablespaces", Returns::List, |call| dimensions::show_tablespaces(call).boxed()),
     function("reorder_chunk", Returns::Void, |call| dimensions::reorder_chunk(call).boxed()),
     function("move_chunk", Returns::Void, |call| dimensions::move_to_tablespace(call).boxed()),
     function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
@@ -108,15 +109,18 @@ const FUNCTIONS: &[Function] = &[
     function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
     function("remove_all_policies", Returns::Bool, |call| policy_sets::remove_all(call).boxed()),
     function("show_policies", Returns::List, |call| policy_sets::show(call).boxed()),
-    function("show_chunks", Returns::List, |call| chunk_lists::list(SetFunction::ShowChunks, call).boxed()),
-    function("drop_chunks", Returns::List, |call| chunk_lists::list(SetFunction::DropChunks, call).boxed()),
-    function("chunk_compression_stats", Returns::List, |call| chunk_lists::sizes(call).boxed()),
-    function("hypertable_compression_stats", Returns::List, |call| chunk_lists::sizes(call).boxed()),
-    function("hypertable_detailed_size", Returns::List, |call| chunk_lists::sizes(call).boxed()),
-    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(call).boxed()),
+    function("show_chunks", Returns::List, |call| chunk_lists::show(call).boxed()),
+    function("drop_chunks", Returns::List, |call| chunk_lists::drop_chosen(call).boxed()),
+    function("chunk_compression_stats", Returns::List, |call| {
+        chunk_lists::sizes(Sizes::ChunkCompression, call).boxed()
+    }),
+    function("hypertable_compression_stats", Returns::List, |call| {
+        chunk_lists::sizes(Sizes::HypertableCompression, call).boxed()
+    }),
+    function("hypertable_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Hypertable, call).boxed()),
+    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Chunks, call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
-    function("alter_job", Returns::Record, |call| jobs::alter_job_record(call).boxed()),
-    function("alter_job", Returns::List, |call| jobs::alter_job_fields(call).boxed()),
+    function("alter_job", Returns::Record, |call| jobs::alter_job(call).boxed()),
     function("timescaledb_pre_restore", Returns::Bool, |call| jobs::set_restoring(true, call).boxed()),
     function("timescaledb_post_restore", Returns::Bool, |call| jobs::set_restoring(false, call).boxed()),
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
@@ -127,11 +131,7 @@ const FUNCTIONS: &[Function] = &[
 /// The function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
     let is_it = |function: &&Function| {
-        if function.is_procedure || function.returns == Returns::List {
-            name == hidden_name(function.name)
-        } else {
-            name == function.name
-        }
+        if function.is_procedure { name == hidden_name(function.name) } else { name == function.name }
     };
     let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
     let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
@@ -225,22 +225,18 @@ impl AsyncScalarUDFImpl for CatalogFunction {
     }
 }
 
-/// A row as the text of a record.
-fn record(row: &[ScalarValue], columns: &[(&str, SqlType)], format: &meridian_pgtypes::Format) -> Answer {
-    let fields = field_texts(row, columns, format)?;
-    let fields: Vec<_> = fields.iter().map(|text| text.as_deref().map(record_field).unwrap_or_default()).collect();
-    Ok(ScalarValue::from(format!("({})", fields.join(","))))
+fn record(row: &[ScalarValue]) -> Answer {
+    record_text(row).map(ScalarValue::from)
 }
 
-fn field_texts(
-    row: &[ScalarValue],
-    columns: &[(&str, SqlType)],
-    format: &meridian_pgtypes::Format,
-) -> Result<Vec<Option<String>>> {
-    let text = |(value, (_, sql_type)): (&ScalarValue, &(&str, SqlType))| {
-        Ok(if value.is_null() { None } else { meridian_pgtypes::to_text(sql_type, &value.to_array()?, 0, format) })
+/// The plan reads the text back, so its form is the one that means the same under all settings.
+fn record_text(row: &[ScalarValue]) -> Result<String, SqlError> {
+    let field = |value: &ScalarValue| -> Result<String, SqlError> {
+        let of = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
+        let text = to_text(&of, &value.to_array()?, 0, &Format::default());
+        Ok(text.as_deref().map(record_field).unwrap_or_default())
     };
-    row.iter().zip(columns).map(text).collect()
+    Ok(format!("({})", row.iter().map(field).collect::<Result<Vec<_>, _>>()?.join(",")))
 }
 
 /// The value of a function that returns nothing.

@@ -1,137 +1,45 @@
-//! Rows of the functions about a hypertable's chunks: `show_chunks`, `drop_chunks`, sizes, compression statistics.
+//! Drops the chunks of a hypertable, and gives the rows of the functions about their sizes.
 //! Columns and their meaning are TimescaleDB's (`sql/size_utils.sql`). Indexes and out-of-line values are part of
 //! segments here, so their own sizes are 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
-use futures::FutureExt;
 use meridian_client::cluster::ChunkSizes;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::set_function::{SetCall, SetFunction};
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
-use meridian_proto::{ChunkId, NodeId, TimeRange};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+use meridian_proto::{ChunkId, NodeId};
 
-use super::catalog_functions::{Call, alter_job, node_row};
-use crate::relation::{INTERNAL, Relation, chunk_name, qualified_chunk_name};
+use crate::relation::{INTERNAL, Relation, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, VirtualTable, count, text};
+use crate::virtual_table::{Row, count, text};
 
-pub(crate) fn rows_of(catalog: &StatementCatalog, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-    // A wrong name is reported while planning, not when the rows are read.
-    if let Some(relation) = &call.relation {
-        match call.function {
-            SetFunction::ShowChunks | SetFunction::DropChunks | SetFunction::ShowTablespaces => {
-                catalog.hypertable(relation).map(|_| ())?;
-            }
-            SetFunction::AlterJob => {}
-            _ => catalog.relation(relation).map(|_| ())?,
-        }
-    }
-    let (catalog, schema) = (catalog.clone(), call.function.schema());
-    let call = Arc::new(call);
-    Ok(VirtualTable::provider(schema, move |_| read(catalog.clone(), Arc::clone(&call)).boxed()))
+/// A function about sizes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Sizes {
+    ChunkCompression,
+    HypertableCompression,
+    Hypertable,
+    Chunks,
 }
 
 impl StatementCatalog {
-    pub(crate) async fn rows_of_call(self, call: SetCall) -> Result<Vec<Row>, SqlError> {
-        read(self, Arc::new(call)).await
-    }
-}
-
-async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>, SqlError> {
-    match call.function {
-        SetFunction::ShowChunks => return show_chunks(&catalog, &call),
-        SetFunction::DropChunks => return drop_chunks(&catalog, &call).await,
-        // Tablespaces do not exist.
-        SetFunction::ShowTablespaces => return Ok(vec![]),
-        SetFunction::Node(function) => {
-            let (values, environment) = (call.values.clone().into_iter(), Arc::clone(&call.environment));
-            return Ok(vec![
-                node_row(function, Call { name: call.function.name(), catalog, environment, values }).await?,
-            ]);
-        }
-        SetFunction::AlterJob => {
-            let values = call.values.clone().into_iter();
-            let environment = Arc::clone(&call.environment);
-            let row = alter_job(Call { name: "alter_job", catalog, environment, values }).await?;
-            return Ok(row.into_iter().collect());
-        }
-        _ => {}
-    }
-    // The functions are STRICT, so NULL gives no rows. A table that is not a hypertable gives none either.
-    let Some(relation) = &call.relation else { return Ok(vec![]) };
-    let Relation::Table(table) = catalog.relation(relation)? else { return Ok(vec![]) };
-    let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
-    let look = Look::take(&catalog, &table, hypertable).await?;
-    Ok(match call.function {
-        SetFunction::ShowChunks
-        | SetFunction::DropChunks
-        | SetFunction::ShowTablespaces
-        | SetFunction::AlterJob
-        | SetFunction::Node(_) => {
-            vec![]
-        }
-        SetFunction::ChunkCompressionStats => look.compression_stats(),
-        SetFunction::HypertableCompressionStats => look.compression_sums(),
-        SetFunction::HypertableDetailedSize => look.detailed_size(&catalog),
-        SetFunction::ChunksDetailedSize => look.chunk_sizes(),
-    })
-}
-
-fn show_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
-    let (table, chunks) = chosen(catalog, call)?;
-    Ok(names_of(&table, chunks.iter().map(|chunk| chunk.id)))
-}
-
-/// The hypertable of a call, and its chunks between the call's bounds.
-fn chosen(catalog: &StatementCatalog, call: &SetCall) -> Result<(Arc<Table>, Vec<Arc<Chunk>>), SqlError> {
-    let Some(relation) = &call.relation else {
-        return Err(SqlError::new(UNDEFINED_TABLE, "invalid hypertable or continuous aggregate"));
-    };
-    let table = catalog.hypertable(relation)?;
-    let fits = |chunk: &Arc<Chunk>| {
-        let range = if call.is_by_creation {
-            chunk.created.map(|at| TimeRange { start: at, end: at })
-        } else {
-            Some(chunk.range)
-        };
-        range.is_some_and(|range| {
-            call.older_than.is_none_or(|older| range.end <= older)
-                && call.newer_than.is_none_or(|newer| range.start >= newer)
+    /// A relation that is not a hypertable has no rows.
+    pub(super) async fn size_rows(&self, sizes: Sizes, relation: &str) -> Result<Vec<Row>, SqlError> {
+        let Relation::Table(table) = self.relation(relation)? else { return Ok(vec![]) };
+        let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
+        let look = Look::take(self, &table, hypertable).await?;
+        Ok(match sizes {
+            Sizes::ChunkCompression => look.compression_stats(),
+            Sizes::HypertableCompression => look.compression_sums(),
+            Sizes::Hypertable => look.detailed_size(self),
+            Sizes::Chunks => look.chunk_sizes(),
         })
-    };
-    let chunks = catalog.chunks_of(&table).into_iter().filter(fits).collect();
-    Ok((table, chunks))
-}
-
-fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<Row> {
-    let Some(hypertable) = table.hypertable() else { return vec![] };
-    chunks.map(|chunk| vec![text(qualified_chunk_name(hypertable, chunk))]).collect()
-}
-
-async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
-    call.environment.check_may_write("drop_chunks")?;
-    if call.older_than.is_none() && call.newer_than.is_none() {
-        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range for dropping chunks")
-            .with_hint("At least one of older_than and newer_than must be provided."));
     }
-    let (table, chunks) = chosen(catalog, call)?;
-    catalog.check_table_owner(&table)?;
-    let names = names_of(&table, catalog.drop_chunks(&table, &chunks).await?.into_iter());
-    if call.is_verbose {
-        for name in names.iter().flatten() {
-            call.environment.tell("INFO", format!("dropping chunk {name}"), None);
-        }
-    }
-    Ok(names)
-}
 
-impl StatementCatalog {
     /// Drops chunks by one entry of the catalog (R14), or with the open transaction. Returns the dropped ones.
     pub async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {

@@ -20,7 +20,7 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::Notice;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::sqlstate::{

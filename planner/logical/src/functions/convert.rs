@@ -3,9 +3,9 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, StringBuilder};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, FieldRef};
 use bytes::BytesMut;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
@@ -20,8 +20,6 @@ use meridian_proto::SqlType;
 enum Direction {
     FromText,
     ToText,
-    /// Converts each element of an array to a text.
-    ToTexts,
 }
 
 #[derive(Debug)]
@@ -60,11 +58,6 @@ pub fn from_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Exp
 /// `value::text` for a value of `sql_type`.
 pub fn to_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
     function(Direction::ToText, sql_type, format, argument)
-}
-
-/// Converts each element of an array of `element` to a text.
-pub(crate) fn to_texts(argument: Expr, element: SqlType, format: &Arc<Format>) -> Expr {
-    function(Direction::ToTexts, element, format, argument)
 }
 
 /// Whether a function reads texts as times.
@@ -107,7 +100,6 @@ impl ScalarUDFImpl for Convert {
         match self.direction {
             Direction::FromText => "from_text",
             Direction::ToText => "to_text",
-            Direction::ToTexts => "to_texts",
         }
     }
 
@@ -130,7 +122,6 @@ impl ScalarUDFImpl for Convert {
         let result = match self.direction {
             Direction::FromText => self.read(&values)?,
             Direction::ToText => self.write(&values),
-            Direction::ToTexts => self.write_elements(&values)?,
         };
         if whole {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -144,15 +135,7 @@ impl Convert {
         match self.direction {
             Direction::FromText => self.sql_type.clone(),
             Direction::ToText => SqlType::Text,
-            Direction::ToTexts => SqlType::Array(Box::new(SqlType::Text)),
         }
-    }
-
-    fn write_elements(&self, lists: &ArrayRef) -> Result<ArrayRef> {
-        let Some(lists) = lists.as_list_opt::<i32>() else { return internal_err!("{} of no array", self.name()) };
-        let texts = self.write(lists.values());
-        let item = Arc::new(Field::new("item", DataType::Utf8, true));
-        Ok(Arc::new(ListArray::try_new(item, lists.offsets().clone(), texts, lists.nulls().cloned())?))
     }
 
     fn read(&self, texts: &ArrayRef) -> Result<ArrayRef> {

@@ -15,39 +15,16 @@ use datafusion::logical_expr::{
 };
 use meridian_hyperfunctions::properties::Properties;
 use meridian_hyperfunctions::string_budget::column_of;
+use meridian_planner_binder::registry::Comparison;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Comparison {
-    Eq,
-    NotEq,
-    Lt,
-    LtEq,
-    Gt,
-    GtEq,
-}
-
-impl Comparison {
-    pub(crate) fn parse(symbol: &str) -> Option<Self> {
-        Some(match symbol {
-            "=" => Self::Eq,
-            "<>" | "!=" => Self::NotEq,
-            "<" => Self::Lt,
-            "<=" => Self::LtEq,
-            ">" => Self::Gt,
-            ">=" => Self::GtEq,
-            _ => return None,
-        })
-    }
-
-    fn holds(self, order: Ordering) -> bool {
-        match self {
-            Self::Eq => order.is_eq(),
-            Self::NotEq => order.is_ne(),
-            Self::Lt => order.is_lt(),
-            Self::LtEq => order.is_le(),
-            Self::Gt => order.is_gt(),
-            Self::GtEq => order.is_ge(),
-        }
+fn holds(comparison: Comparison, order: Ordering) -> bool {
+    match comparison {
+        Comparison::Eq => order.is_eq(),
+        Comparison::NotEq => order.is_ne(),
+        Comparison::Lt => order.is_lt(),
+        Comparison::LtEq => order.is_le(),
+        Comparison::Gt => order.is_gt(),
+        Comparison::GtEq => order.is_ge(),
     }
 }
 
@@ -134,7 +111,7 @@ impl Quantified {
             for element in start..start + lists.value_length(row) as usize {
                 if values.is_null(row) || elements.is_null(element) {
                     unknown = true;
-                } else if self.comparison.holds(compare(row, element)) != self.all {
+                } else if holds(self.comparison, compare(row, element)) != self.all {
                     return Some(!self.all);
                 }
             }

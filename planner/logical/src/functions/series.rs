@@ -15,9 +15,8 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, IntervalMonthDayNano, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::expr::Cast;
 use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_expr::EquivalenceProperties;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
@@ -30,80 +29,23 @@ use meridian_pgtypes::{Format, TimeZone};
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE, UNDEFINED_FUNCTION};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeUs};
-
-use super::convert::constant;
-use crate::types::comparisons::{base_name, known_type};
 
 const NAME: &str = "generate_series";
 const NS_PER_US: i64 = 1000;
 const DAYS_PER_MONTH: i64 = 30;
 
-/// Plans a call. `evaluate` returns the value of a constant expression.
-pub(crate) fn generate_series(
-    args: Vec<Expr>,
-    format: &Format,
-    evaluate: impl Fn(Expr) -> Result<ScalarValue>,
-) -> Result<Arc<dyn TableProvider>> {
-    let schema = DFSchema::empty();
-    let known: Vec<Option<SqlType>> = args.iter().map(|arg| known_type(arg, &schema)).collect();
-    let Some((column, step)) = column_type(&known) else {
-        let names: Vec<_> = known.iter().map(|t| t.as_ref().map_or_else(|| "unknown".to_owned(), base_name)).collect();
-        return Err(external(SqlError::new(
-            UNDEFINED_FUNCTION,
-            format!("function {NAME}({}) does not exist", names.join(", ")),
-        )));
+/// The table for constant bounds of one type, and perhaps a step.
+pub(crate) fn series_table(bounds: &[ScalarValue], format: &Format) -> Result<Arc<dyn TableProvider>> {
+    let Some(column) = bounds.first().and_then(|start| SqlType::of_arrow(&start.data_type())) else {
+        return internal_err!("{NAME} without a start");
     };
-    let mut values = Vec::with_capacity(args.len());
-    for (index, (arg, known)) in args.into_iter().zip(known).enumerate() {
-        let wanted = if index == 2 { &step } else { &column };
-        let value = match arg {
-            Expr::Literal(ScalarValue::Utf8(Some(text)), _) => constant(&text, wanted, format)?,
-            // Numerics keep their precision and scale.
-            arg if known.as_ref() == Some(wanted) || matches!(wanted, SqlType::Numeric(_)) => evaluate(arg)?,
-            arg => evaluate(Expr::Cast(Cast::new(Box::new(arg), wanted.arrow())))?,
-        };
-        values.push(value);
-    }
-    let (column, series) = series(column, &values, format)?;
+    let (column, series) = series(column, bounds, format)?;
     let schema = Arc::new(Schema::new(vec![column.field(NAME, false)]));
     Ok(Arc::new(SeriesTable { schema, series }))
-}
-
-/// The types of the bounds and of the step; `None` if there is no such function.
-pub(crate) fn argument_types(args: &[Expr]) -> Option<(SqlType, SqlType)> {
-    let schema = DFSchema::empty();
-    column_type(&args.iter().map(|arg| known_type(arg, &schema)).collect::<Vec<_>>())
-}
-
-/// The types of the column and of the step; `None` if there is no such function.
-fn column_type(args: &[Option<SqlType>]) -> Option<(SqlType, SqlType)> {
-    use SqlType::{Date, Int2, Int4, Int8, Interval, Numeric, Timestamp, Timestamptz};
-    if !(2..=3).contains(&args.len()) {
-        return None;
-    }
-    let (ends, step) = (&args[..2], args.get(2));
-    let all = |types: &[SqlType]| {
-        ends.iter().flatten().all(|end| types.iter().any(|t| std::mem::discriminant(t) == std::mem::discriminant(end)))
-    };
-    let known: Vec<&SqlType> = args.iter().flatten().collect();
-    if matches!(step, Some(Some(Interval) | None)) && all(&[Date, Timestamp, Timestamptz]) {
-        let timestamps = ends.iter().flatten().any(|end| *end == Timestamp);
-        let others = ends.iter().flatten().any(|end| *end == Timestamptz);
-        let is_time = step.is_some_and(|step| step.is_some()) || ends.iter().flatten().next().is_some();
-        return is_time.then_some((if timestamps && !others { Timestamp } else { Timestamptz }, Interval));
-    }
-    if known.iter().all(|t| matches!(t, Int2 | Int4)) {
-        return Some((Int4, Int4));
-    }
-    if known.iter().all(|t| matches!(t, Int2 | Int4 | Int8)) {
-        return Some((Int8, Int8));
-    }
-    let numeric = known.iter().all(|t| matches!(t, Int2 | Int4 | Int8 | Numeric(_)));
-    numeric.then_some((Numeric(None), Numeric(None)))
 }
 
 /// The column's final type, for numerics with precision and scale, and its values.
@@ -297,7 +239,7 @@ fn batch(values: &[i128], column: &DataType, schema: &SchemaRef) -> Result<Recor
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
 }
 
-fn array(values: &[i128], column: &DataType) -> Result<ArrayRef> {
+pub(super) fn array(values: &[i128], column: &DataType) -> Result<ArrayRef> {
     // All values lie between the bounds, which have the column's type, so no conversion truncates them.
     let long = |value: &i128| *value as i64;
     Ok(match column {
@@ -342,23 +284,5 @@ mod tests {
         let step = Step::Interval { interval, zone };
         let series = Series { next: Some(noon), stop: noon + 48 * hours, step };
         assert_eq!(series.collect::<Vec<_>>(), [noon, noon + 23 * hours, noon + 47 * hours]);
-    }
-
-    #[test]
-    fn types_are_found_as_postgresql_finds_them() {
-        use SqlType::{Date, Float8, Int4, Int8, Interval, Numeric, Timestamp, Timestamptz};
-        let check = |args: &[Option<SqlType>], expected: Option<SqlType>| {
-            assert_eq!(column_type(args).map(|(column, _)| column), expected, "{args:?}");
-        };
-        check(&[Some(Int4), Some(Int4)], Some(Int4));
-        check(&[Some(Int4), Some(Int8)], Some(Int8));
-        check(&[Some(Int4), Some(Numeric(None))], Some(Numeric(None)));
-        check(&[Some(Timestamp), None, None], Some(Timestamp));
-        check(&[Some(Timestamptz), Some(Timestamptz), Some(Interval)], Some(Timestamptz));
-        check(&[Some(Date), Some(Date), Some(Interval)], Some(Timestamptz));
-        check(&[None, None, Some(Interval)], Some(Timestamptz));
-        check(&[Some(Float8), Some(Float8)], None);
-        check(&[Some(Timestamp), Some(Timestamp)], None);
-        check(&[Some(Int4)], None);
     }
 }

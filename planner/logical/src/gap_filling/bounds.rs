@@ -4,12 +4,11 @@ use arrow::datatypes::DataType;
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator};
-
-use super::names_columns;
+use meridian_fragment::TreeWalk;
 
 /// Values that a column is compared with. Of several, the narrowest counts.
 #[derive(Default)]
-pub(super) struct Bounds {
+pub(crate) struct Bounds {
     /// Each value with whether the bound is one unit of time after it.
     pub starts: Vec<(Expr, bool)>,
     pub finishes: Vec<(Expr, bool)>,
@@ -17,7 +16,7 @@ pub(super) struct Bounds {
 
 impl Bounds {
     /// The bounds of a column of `plan`, from conditions that all its rows fulfil.
-    pub(super) fn find(column: &Column, plan: &LogicalPlan) -> Self {
+    pub(crate) fn find(column: &Column, plan: &LogicalPlan) -> Self {
         let mut bounds = Self::default();
         bounds.descend(column, plan);
         bounds
@@ -111,10 +110,27 @@ fn without_alias(expr: &Expr) -> &Expr {
 }
 
 /// The expression below casts between integers or between times, which keep the order of values.
-pub(super) fn without_cast(expr: &Expr) -> &Expr {
+pub(crate) fn without_cast(expr: &Expr) -> &Expr {
     let keeps_order = |to: &DataType| to.is_integer() || matches!(to, DataType::Timestamp(..) | DataType::Date32);
     match expr {
         Expr::Cast(cast) if keeps_order(cast.field.data_type()) => without_cast(&cast.expr),
+        Expr::ScalarFunction(call) => match (call.name(), call.args.as_slice()) {
+            ("timezone", [Expr::Literal(..), time]) | ("date_to_timestamp" | "timestamp_to_date", [time]) => {
+                without_cast(time)
+            }
+            _ => expr,
+        },
         expr => expr,
     }
+}
+
+/// Whether a value depends on columns, be they of its own query or, in a subquery, of the query around it.
+pub(crate) fn names_columns(expr: &Expr) -> bool {
+    let names_one = |expr: &Expr| match expr {
+        Expr::Column(_) | Expr::OuterReferenceColumn(..) => true,
+        Expr::ScalarSubquery(subquery) => !subquery.outer_ref_columns.is_empty(),
+        _ => false,
+    };
+    // The closure never fails.
+    expr.exists(|expr| Ok(names_one(expr))).unwrap_or(true)
 }

@@ -21,7 +21,7 @@ pub(crate) struct GapFill {
 
 impl GapFill {
     /// `names` are those of the filled columns.
-    pub(super) fn try_new(
+    pub(crate) fn try_new(
         rows: LogicalPlan,
         settings: LogicalPlan,
         filling: Filling,

@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, ready};
 use meridian_fragment::gap_fill::{GapFillExec, Settings};
 use meridian_planner_base::at_once::Planned;
 
-use super::GapFill;
+use super::node::GapFill;
 
 /// DataFusion's planner, with the operator that fills gaps.
 #[derive(Debug)]

@@ -27,7 +27,8 @@ use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
 use self::results::Results;
-use self::scope::{OuterColumn, as_outer, has_subquery, outer_columns, subquery_of};
+pub(crate) use self::scope::has_subquery;
+use self::scope::{OuterColumn, as_outer, outer_columns, subquery_of};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
 #[derive(Debug)]

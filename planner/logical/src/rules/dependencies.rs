@@ -1,45 +1,16 @@
 //! Keeps DataFusion from acting on wrong functional dependencies.
 //!
 //! Over a join with a subquery that is unique in `k`, DataFusion takes the result of `GROUP BY k, v` for unique in `k`
-//! too. It then drops DISTINCT, sort keys, group keys and whole joins. So relations in FROM show no dependencies while
-//! SQL is planned, and a plan with such an aggregate loses them before each optimizer rule that reads them.
+//! too. It then drops DISTINCT, sort keys, group keys and whole joins. So a plan with such an aggregate loses
+//! its dependencies before each optimizer rule that reads them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{FunctionalDependencies, Result};
-use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, MaterializedCtePlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
-use datafusion::sql::sqlparser::ast::TableFactor;
 use meridian_fragment::{PlanWalk, TreeWalk};
-
-use crate::expansion::check_size;
-use crate::types::keys::mark_jsonb_cases;
-
-/// Plans a relation as DataFusion does, without its dependencies. Each statement needs its own.
-#[derive(Debug, Default)]
-pub(crate) struct IndependentRelations {
-    /// Set while a relation is handed back to DataFusion, which asks this planner first.
-    is_passing: AtomicBool,
-}
-
-impl RelationPlanner for IndependentRelations {
-    fn plan_relation(
-        &self,
-        relation: TableFactor,
-        context: &mut dyn RelationPlannerContext,
-    ) -> Result<RelationPlanning> {
-        if self.is_passing.fetch_not(Ordering::Relaxed) {
-            return Ok(RelationPlanning::Original(Box::new(relation)));
-        }
-        let plan = context.plan(relation)?;
-        check_size(&plan)?;
-        let plan = forget(mark_jsonb_cases(plan)?)?.data;
-        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
-    }
-}
 
 /// The rule that must run before DataFusion's rule of this name.
 pub(crate) fn guard_of(rule: &str) -> Option<Arc<dyn OptimizerRule + Send + Sync>> {

@@ -79,7 +79,7 @@ fn spread_constants(mut projection: Projection) -> Projection {
     projection
 }
 
-fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     expr.transform_down(|expr| match expr {
         Expr::AggregateFunction(mut function) => {
             function.params.args = function.params.args.into_iter().map(spread).collect();

@@ -3,42 +3,13 @@
 
 use std::sync::Arc;
 
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::common::Result;
 use datafusion::functions::math::expr_fn::random;
 use datafusion::functions_window::row_number::row_number;
-use datafusion::logical_expr::{
-    Case, Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident, lit,
-};
-use datafusion::optimizer::AnalyzerRule;
-use meridian_fragment::PlanWalk;
+use datafusion::logical_expr::{Case, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident, lit};
 
-/// Runs when the keys of joins are final, and before subqueries become joins.
-#[derive(Debug)]
-pub(crate) struct Multisets;
-
-impl AnalyzerRule for Multisets {
-    fn name(&self) -> &str {
-        "set_operations_with_all"
-    }
-
-    fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        let rewritten = plan.transform_up_nested(|plan| match plan {
-            LogicalPlan::Join(join) if keeps_duplicates(&join) => by_occurrence(join).map(Transformed::yes),
-            plan => Ok(Transformed::no(plan)),
-        });
-        rewritten.data()
-    }
-}
-
-fn keeps_duplicates(join: &Join) -> bool {
-    matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
-        && join.null_equality == NullEquality::NullEqualsNull
-        && !matches!(*join.left, LogicalPlan::Distinct(Distinct::All(_)))
-}
-
-fn by_occurrence(mut join: Join) -> Result<LogicalPlan> {
+/// Lets each row on the right of a semi or anti join be the partner of only one row on the left.
+pub(crate) fn by_occurrence(mut join: Join) -> Result<LogicalPlan> {
     const LEFT: &str = "__left_occurrence";
     const RIGHT: &str = "__right_occurrence";
     let columns = join.schema.columns().into_iter().map(Expr::Column);

@@ -18,6 +18,11 @@ pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
     if is_ordered { plan.map_children(limit_sort).data() } else { Ok(plan) }
 }
 
+/// Keeps the sort at the top of a plan, whatever comes to read its rows.
+pub(crate) fn keep_sort(plan: LogicalPlan) -> Result<LogicalPlan> {
+    limit_sort(plan).data()
+}
+
 fn shows_order(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(alias) => shows_order(&alias.expr),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -19,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
 use super::{column_mut, named_column};
 use crate::dml::copy_condition::loose_columns;
-use crate::dml::rows::assign;
 use crate::session::Session;
 
 /// Start of the name of a column that holds a column's values in the new type until it takes that column's place.
@@ -93,9 +94,10 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let (planning, (columns, _)) = (self.planning(catalog), loose_columns(table)?);
-        let Ok(value) = planning.expression(&parse_expression(value)?, &columns, &[]) else { return Ok(()) };
+        let value = parse_expression(value)?;
+        let planned = |to: &[&Column]| planning.value(&value, &columns, Assignment::to(Clause::Transform, to));
         let Column { name, sql_type, .. } = column;
-        match assign(value, &columns, name, sql_type, &planning.environment().format) {
+        match planned(&[]).map_or(Ok(()), |_| planned(&[column]).map(drop)) {
             Err(error) if error.sqlstate == DATATYPE_MISMATCH => {
                 let message = format!("column \"{name}\" cannot be cast automatically to type {sql_type}");
                 let hint = format!("You might need to specify \"USING {name}::{sql_type}\".");

@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use datafusion::logical_expr::LogicalPlan;
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
-use meridian_planner_logical::plan::{Planning, bind, output_columns};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, OnCommit};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
@@ -18,7 +16,6 @@ use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
 use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
-use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
@@ -30,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::alter_column::check_column_name;
 use super::constraints::add_constraints;
 use super::done;
-use crate::query::types_of;
+use crate::query::columns::modifier_of;
 use crate::session::Session;
 
 impl Session {
@@ -57,7 +54,10 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         // The query keeps this catalog, in which the new table shadows no name.
         let catalog = self.catalog_now(cancel).await?;
-        let columns = columns_of_query(create, &self.planning(&catalog).with_parameters(parameters), parameters)?;
+        let columns = columns_for(
+            self.planning(&catalog).with_parameters(parameters).query(&create.query)?.columns,
+            &create.columns,
+        )?;
         let table = CreateTable {
             table: create.table.clone(),
             columns,
@@ -228,23 +228,14 @@ fn copy_like(
     Ok(())
 }
 
-fn columns_of_query(
-    create: &CreateTableAs,
-    planning: &Planning,
-    parameters: &[ScalarValue],
-) -> Result<Vec<Column>, SqlError> {
-    let plan = planning.analyze(bind(planning.query(&create.query, &types_of(parameters))?, parameters)?)?;
-    columns_of_plan(&plan, &create.columns)
-}
-
-/// The columns of a table for a plan's rows. `names` replace the first names.
-pub(crate) fn columns_of_plan(plan: &LogicalPlan, names: &[String]) -> Result<Vec<Column>, SqlError> {
-    let found = output_columns(plan)?;
+/// The columns of a table for a query's. `names` replace the first names.
+pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<Vec<Column>, SqlError> {
     if names.len() > found.len() {
         return Err(SqlError::new(SYNTAX_ERROR, "too many column names were specified"));
     }
     let column = |(index, found): (usize, OutputColumn)| Column {
         id: ColumnId(0),
+        modifier: modifier_of(&found),
         name: names.get(index).cloned().unwrap_or(found.name),
         // The digits of a computed numeric are no limit for later rows.
         sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {
@@ -254,7 +245,6 @@ pub(crate) fn columns_of_plan(plan: &LogicalPlan, names: &[String]) -> Result<Ve
         },
         not_null: false,
         default: None,
-        modifier: Modifier::of_field(plan.schema().field(index)),
     };
     Ok(found.into_iter().enumerate().map(column).collect())
 }

@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_logical::rewrite::views::map_relations;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -204,8 +204,7 @@ impl Session {
         let mut catalog =
             StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() };
         Arc::make_mut(&mut catalog.overlay).altered.insert(table.id, Arc::new(table.clone()));
-        let plan = uninterrupted(|| self.planning(&catalog).query(parse_query_text(query).ok()?.as_ref(), &[]).ok())?;
-        Some(plan.schema().field_names())
+        uninterrupted(|| Some(self.planning(&catalog).bind(parse_query_text(query).ok()?.as_ref()).ok()?.names))
     }
 
     pub(crate) fn reads_column(

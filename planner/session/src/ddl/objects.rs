@@ -7,8 +7,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::relation::Relation;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_logical::rewrite::views::map_relations;
 use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -87,7 +87,7 @@ impl Session {
                     (read.schema.as_deref() != Some(namespace))
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
-                qualify_calls(catalog, &mut query, &self.planning(catalog));
+                qualify_calls(catalog, &mut query);
                 ObjectKind::View(self.view(&query, columns).await?)
             }
             NewObject::Sequence { sequence, owner } => {

@@ -13,7 +13,7 @@ use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
 use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::{Planning, is_built_in};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::SetValue;
 use meridian_planner_syntax::statements::roles::{
@@ -416,10 +416,10 @@ impl Session {
             }
             Targets::Objects(targets) => {
                 // Everybody may call the built-in functions.
-                let is_built_in = |target: &Target| matches!(target, Target::Routine(of) if catalog.routines(&of.name).is_empty() && self.planning(catalog).is_built_in(&of.name.name));
+                let is_own = |target: &Target| matches!(target, Target::Routine(of) if catalog.routines(&of.name).is_empty() && is_built_in(&of.name.name));
                 targets
                     .iter()
-                    .filter(|target| !is_built_in(target))
+                    .filter(|target| !is_own(target))
                     .map(|target| find_object(target, catalog))
                     .collect::<Result<Vec<_>, _>>()?
             }

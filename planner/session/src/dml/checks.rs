@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
-use datafusion::execution::SessionState;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
@@ -20,13 +20,13 @@ pub(crate) struct Check {
 
 impl Check {
     /// The CHECK constraints of a table, compiled.
-    pub(crate) fn all(table: &Table, planning: &Planning, state: &SessionState) -> Result<Vec<Self>, SqlError> {
+    pub(crate) fn all(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
         let mut checks = Vec::new();
         for constraint in &table.constraints {
             let ConstraintKind::Check(text) = &constraint.kind else { continue };
             let (columns, _) = loose_columns(table)?;
-            let condition = planning.condition(&parse_expression(text)?, &columns, "check constraint")?;
-            let condition = state.create_physical_expr(condition, &columns)?;
+            let condition = planning.value(&parse_expression(text)?, &columns, Assignment::to(Clause::Check, &[]))?;
+            let condition = planning.compile(condition.expr, &columns)?;
             checks.push(Self { name: constraint.name.clone(), condition });
         }
         // PostgreSQL reports the first violated constraint by name.

@@ -49,10 +49,8 @@ impl Session {
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
         let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
         let condition = copy.condition.as_ref();
-        let condition = condition
-            .map(|condition| CopyCondition::try_new(condition, &table, &planning, &self.gateway.base))
-            .transpose()?;
-        let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?.with_condition(condition);
+        let condition = condition.map(|condition| CopyCondition::try_new(condition, &table, &planning)).transpose()?;
+        let maker = RowMaker::new(Arc::clone(&table), given, &planning)?.with_condition(condition);
         self.begin_write(&catalog, &table, Write::Copy).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();

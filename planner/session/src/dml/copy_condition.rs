@@ -6,11 +6,11 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, TableReference};
-use datafusion::execution::SessionState;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_proto::catalog::Table;
 
 pub(crate) struct CopyCondition {
@@ -29,15 +29,10 @@ pub(crate) fn loose_columns(table: &Table) -> Result<(Arc<DFSchema>, SchemaRef),
 }
 
 impl CopyCondition {
-    pub(crate) fn try_new(
-        condition: &ast::Expr,
-        table: &Table,
-        planning: &Planning,
-        state: &SessionState,
-    ) -> Result<Self, SqlError> {
+    pub(crate) fn try_new(condition: &ast::Expr, table: &Table, planning: &Planning) -> Result<Self, SqlError> {
         let (columns, schema) = loose_columns(table)?;
-        let condition = planning.condition(condition, &columns, "COPY FROM WHERE condition")?;
-        Ok(Self { predicate: state.create_physical_expr(condition, &columns)?, schema })
+        let condition = planning.value(condition, &columns, Assignment::to(Clause::CopyCondition, &[]))?;
+        Ok(Self { predicate: planning.compile(condition.expr, &columns)?, schema })
     }
 
     /// Keeps only the rows that satisfy the condition.

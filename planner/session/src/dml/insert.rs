@@ -4,33 +4,31 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use datafusion::common::DFSchema;
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
-use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::parameters::with_places;
-use meridian_planner_logical::plan::{Planning, bind, one_row, parameter_types};
+use meridian_planner_logical::plan::{Assignment, Planned, Planning};
 use meridian_planner_syntax::statement::{ConflictTarget, Insert, InsertSource};
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Upsert, learn_types};
 use super::returning::Written;
-use super::rows::{RowMaker, assign, positions, read_by, why_generated};
+use super::rows::{RowMaker, columns_at, positions, why_generated};
 use super::table_writer::TableWriter;
 use super::values::calls_code;
-use crate::dispatch::{Described, learn_all};
-use crate::query::{check_parameters, types_of};
+use crate::dispatch::Described;
+use crate::query::learn_of;
 use crate::routines::Write;
 use crate::session::Session;
 use crate::stream::check;
@@ -53,12 +51,7 @@ impl Session {
             }
             InsertSource::Values(values) => {
                 let given = given_by_values(&writer.table, insert, values)?;
-                let maker = RowMaker::new(
-                    Arc::clone(&writer.table),
-                    given,
-                    &self.planning(&writer.catalog),
-                    &self.gateway.base,
-                )?;
+                let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
                 let (maker, calls_code) =
                     (self.for_triggers(maker, TriggerEvent::Insert), calls_code(&writer.catalog, values));
                 if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &writer.table, parameters) {
@@ -129,13 +122,8 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (plan, maker) = {
             let planning = self.planning(&writer.catalog).with_parameters(parameters);
-            let plan = planning.query(query, &types_of(parameters))?;
-            check_parameters(&plan, parameters)?;
-            let plan = bind(plan, parameters)?;
-            let given = given_by_query(&writer.table, insert, &plan, defaults)?;
-            let plan = assigned(plan, &writer.table, &given, &planning.environment().format)?;
-            let plan = planning.optimize(planning.analyze(plan)?)?;
-            (plan, RowMaker::new(Arc::clone(&writer.table), given, &planning, &self.gateway.base)?)
+            let (planned, given) = plan_of_query(&planning, &writer.table, insert, query, defaults)?;
+            (planning.optimize(planned)?, RowMaker::new(Arc::clone(&writer.table), given, &planning)?)
         };
         let plan = self.physical(&plan, &writer.cancel).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
@@ -154,15 +142,15 @@ impl Session {
         defaults: &[bool],
         known: &[Option<SqlType>],
     ) -> Result<Described, SqlError> {
-        let (table, planning, mut known) = (catalog.target(&insert.table)?, self.planning(catalog), known.to_vec());
+        let (table, mut known) = (catalog.target(&insert.table)?, known.to_vec());
         match &insert.source {
-            InsertSource::Values(values) => learn_of_values(&planning, &table, insert, values, &mut known)?,
+            InsertSource::Values(values) => {
+                learn_of_values(self.planning(catalog), &table, insert, values, &mut known)?
+            }
             InsertSource::Query(query) => {
-                known = with_places(query, &known);
-                let plan = planning.query(query, &known)?;
-                learn_of_projection(&plan, &table, &given_by_query(&table, insert, &plan, defaults)?, &mut known);
-                let found = planning.parameter_types(&plan, &known)?;
-                learn_all(&mut known, found);
+                let planning = self.planning(catalog).with_types(&known);
+                plan_of_query(&planning, &table, insert, query, defaults)?;
+                learn_of(&planning, &mut known);
             }
         }
         if let Some(conflict) = &insert.conflict {
@@ -189,15 +177,22 @@ pub(crate) fn given_by_values(table: &Table, insert: &Insert, values: &Values) -
     })
 }
 
-fn given_by_query(
+/// The plan of an INSERT's query, and the positions of the columns that it provides.
+fn plan_of_query(
+    planning: &Planning,
     table: &Table,
     insert: &Insert,
-    plan: &LogicalPlan,
+    query: &ast::Query,
     defaults: &[bool],
-) -> Result<Vec<usize>, SqlError> {
+) -> Result<(Planned, Vec<usize>), SqlError> {
     let is_default = |index: usize| defaults.get(index) == Some(&true);
-    let listed = given(table, insert, defaults.len().max(plan.schema().fields().len()), is_default)?;
-    Ok(listed.into_iter().enumerate().filter(|(index, _)| !is_default(*index)).map(|(_, position)| position).collect())
+    let provided = |listed: Vec<usize>| -> Vec<usize> {
+        listed.into_iter().enumerate().filter(|(index, _)| !is_default(*index)).map(|(_, position)| position).collect()
+    };
+    let columns = columns_at(table, &provided(positions(table, &insert.columns)?));
+    let planned = planning.assigned(query, Assignment::to(Clause::Select, &columns))?;
+    let listed = given(table, insert, defaults.len().max(planned.columns.len()), is_default)?;
+    Ok((planned, provided(listed)))
 }
 
 /// Positions of the columns for a list of `width` values. Generated columns take only DEFAULT.
@@ -226,7 +221,7 @@ fn given(
 }
 
 fn learn_of_values(
-    planning: &Planning,
+    planning: Planning,
     table: &Table,
     insert: &Insert,
     values: &Values,
@@ -234,33 +229,24 @@ fn learn_of_values(
 ) -> Result<(), SqlError> {
     let mut others = Vec::new();
     for (index, position) in given_by_values(table, insert, values)?.into_iter().enumerate() {
-        let sql_type = &table.schema.columns[position].sql_type;
+        let column @ Column { sql_type, .. } = &table.schema.columns[position];
         for row in 0..values.rows {
             match values.cell(row, index) {
                 Cell::Parameter(number) if values.is_plain(row, index, sql_type) => learn(known, *number, sql_type),
-                Cell::Parameter(_) | Cell::Expression(_) => others.extend(values.expression(row, index)?),
+                Cell::Parameter(_) | Cell::Expression(_) => {
+                    others.extend(values.expression(row, index)?.map(|expr| (column, expr)))
+                }
                 _ => {}
             }
         }
     }
-    for expr in others {
-        let plan = one_row(vec![planning.expression(&expr, &DFSchema::empty(), known)?])?;
-        let found = parameter_types(&plan, known)?;
-        learn_all(known, found);
+    if !others.is_empty() {
+        let planning = planning.with_types(known);
+        let (columns, values): (Vec<_>, Vec<_>) = others.iter().map(|(column, expr)| (*column, expr)).unzip();
+        planning.row(&values, Assignment::to(Clause::Values, &columns))?;
+        learn_of(&planning, known);
     }
     Ok(())
-}
-
-fn learn_of_projection(plan: &LogicalPlan, table: &Table, given: &[usize], known: &mut Vec<Option<SqlType>>) {
-    let LogicalPlan::Projection(projection) = plan else { return };
-    for (position, expr) in given.iter().zip(&projection.expr) {
-        if let Expr::Placeholder(placeholder) = expr.clone().unalias()
-            && placeholder.field.is_none()
-            && let Some(number @ 1..) = placeholder.id.strip_prefix('$').and_then(|id| id.parse().ok())
-        {
-            learn(known, number, &table.schema.columns[*position].sql_type);
-        }
-    }
 }
 
 pub(crate) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
@@ -268,45 +254,4 @@ pub(crate) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &
         known.resize(number, None);
     }
     known[number - 1].get_or_insert_with(|| sql_type.clone());
-}
-
-/// Converts a query's columns to the types of the table's columns.
-pub(crate) fn assigned(
-    plan: LogicalPlan,
-    table: &Table,
-    given: &[usize],
-    format: &Arc<Format>,
-) -> Result<LogicalPlan, SqlError> {
-    let literals = literals(&plan, given.len());
-    let schema = Arc::clone(plan.schema());
-    let mut exprs = Vec::with_capacity(given.len());
-    for (index, (position, column)) in given.iter().zip(schema.columns()).enumerate() {
-        let target = &table.schema.columns[*position];
-        let expr = literals[index].clone().unwrap_or(Expr::Column(column));
-        let expr = assign(read_by(expr, target), &schema, &target.name, &target.sql_type, format)?;
-        exprs.push(expr.alias(format!("c{index}")));
-    }
-    Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
-}
-
-/// The untyped literals in a select list, by position.
-pub(crate) fn literals(plan: &LogicalPlan, width: usize) -> Vec<Option<Expr>> {
-    (0..width).map(|position| literal_at(plan, position)).collect()
-}
-
-/// ORDER BY, LIMIT and functions that return sets put operators above the select list.
-fn literal_at(plan: &LogicalPlan, position: usize) -> Option<Expr> {
-    match plan {
-        LogicalPlan::Projection(projection) => match projection.expr.get(position)?.clone().unalias() {
-            literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
-            Expr::Column(column) => {
-                literal_at(&projection.input, projection.input.schema().maybe_index_of_column(&column)?)
-            }
-            _ => None,
-        },
-        LogicalPlan::Limit(limit) => literal_at(&limit.input, position),
-        LogicalPlan::Sort(sort) => literal_at(&sort.input, position),
-        LogicalPlan::Unnest(unnest) => literal_at(&unnest.input, *unnest.dependency_indices.get(position)?),
-        _ => None,
-    }
 }

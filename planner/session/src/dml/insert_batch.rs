@@ -72,8 +72,7 @@ impl Session {
             return Ok(None);
         }
         let given = given_by_values(&writer.table, insert, values)?;
-        let maker =
-            RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog), &self.gateway.base)?;
+        let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
         let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
         self.hold(&mut writer, rows).await?;
         let counts = writer

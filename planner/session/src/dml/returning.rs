@@ -4,13 +4,10 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::catalog::{MemTable, TableProvider};
-use datafusion::common::DFSchema;
-use datafusion::logical_expr::{EmptyRelation, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::output_columns;
 use meridian_planner_syntax::statements::returning::{Returning, WRITTEN};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
@@ -18,6 +15,7 @@ use meridian_proto::schema::Column;
 use tokio_util::sync::CancellationToken;
 
 use crate::dispatch::{Described, learn_all, or_texts};
+use crate::query::columns::stored_column;
 use crate::query::{PlannedQuery, analyse};
 use crate::session::Session;
 use crate::stream::ready;
@@ -54,7 +52,7 @@ impl Session {
         mut known: Vec<Option<SqlType>>,
     ) -> Result<Described, SqlError> {
         let Some(returning) = returning else { return Ok((or_texts(known), None)) };
-        let (found, columns) = analyse(&self.planning(&written.into_catalog()?), &returning.query()?, &known)?;
+        let (found, columns) = analyse(self.planning(&written.into_catalog()?), &returning.query()?, &known)?;
         learn_all(&mut known, found);
         Ok((or_texts(known), Some(columns)))
     }
@@ -70,8 +68,7 @@ impl Written<'_> {
 
 /// The result of a RETURNING that only names columns.
 pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<Outcome, SqlError> {
-    let relation = EmptyRelation { produce_one_row: false, schema: Arc::new(DFSchema::try_from(rows.schema())?) };
-    let columns = output_columns(&LogicalPlan::EmptyRelation(relation))?;
+    let columns = rows.schema_ref().fields().iter().map(|field| stored_column(field)).collect::<Result<_, _>>()?;
     Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
 }
 

@@ -1,5 +1,4 @@
-//! Prepares rows for insertion into a table. Expressions are converted to the columns' types by PostgreSQL's assignment
-//! casts. Omitted columns get their defaults. NOT NULL and lengths are checked.
+//! Prepares rows for insertion into a table. Omitted columns get their defaults. NOT NULL and lengths are checked.
 
 mod shipped;
 
@@ -9,9 +8,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::DFSchema;
-use datafusion::execution::SessionState;
-use datafusion::logical_expr::expr::Cast;
-use datafusion::logical_expr::{Expr, ExprSchemable, Volatility};
+use datafusion::logical_expr::{Expr, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
@@ -19,24 +16,23 @@ use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::functions::convert::{constant, from_text, to_text as text_of};
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::types::EnumType;
 use meridian_planner_logical::functions::session;
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::types::enums::EnumType;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_syntax::statements::constraints::columns_in;
 use meridian_planner_syntax::statements::update_delete::is_default;
 use meridian_planner_syntax::trees::parse_expression;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
-    CHECK_VIOLATION, DATATYPE_MISMATCH, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION,
-    NOT_NULL_VIOLATION, UNDEFINED_COLUMN,
+    CHECK_VIOLATION, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION, NOT_NULL_VIOLATION,
+    UNDEFINED_COLUMN,
 };
-use meridian_proto::types::NUMERIC_UNLIMITED;
+use meridian_proto::{ColumnId, SqlType};
 
 use super::checks::Check;
 use super::copy_condition::{CopyCondition, loose_columns};
@@ -108,25 +104,20 @@ pub(crate) fn why_generated(table: &Table, column: &Column, overrides: bool) -> 
 
 impl RowMaker {
     /// `given` are the positions of the columns that the statement provides.
-    pub(crate) fn new(
-        table: Arc<Table>,
-        given: Vec<usize>,
-        planning: &Planning,
-        state: &SessionState,
-    ) -> Result<Self, SqlError> {
+    pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &Planning) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
         for (position, column) in table.schema.columns.iter().enumerate() {
             if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
-                sources.push(Source::Stored(stored(&table, column, text, planning, state)?));
+                sources.push(Source::Stored(stored(&table, column, text, planning)?));
                 continue;
             }
             sources.push(match given.iter().position(|given| *given == position) {
                 Some(index) => Source::Given(index),
-                None => default_of(planning, state, column)?.map_or(Source::Null, Source::Default),
+                None => default_of(planning, column)?.map_or(Source::Null, Source::Default),
             });
         }
         let format = Arc::clone(&planning.environment().format);
-        let checks = Check::all(&table, planning, state)?;
+        let checks = Check::all(&table, planning)?;
         let mut enums = Vec::new();
         for (position, column) in table.schema.columns.iter().enumerate() {
             let oid = column.modifier.and_then(Modifier::enum_oid);
@@ -300,13 +291,7 @@ fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlEr
 }
 
 /// The compiled expression of a GENERATED ALWAYS column.
-fn stored(
-    table: &Table,
-    column: &Column,
-    text: &str,
-    planning: &Planning,
-    state: &SessionState,
-) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
+fn stored(table: &Table, column: &Column, text: &str, planning: &Planning) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
     let expr = parse_expression(text)?;
     let is_generated = |name: &String| {
         let id = table.schema.position(name).map(|position| table.schema.columns[position].id);
@@ -317,11 +302,9 @@ fn stored(
         return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
     }
     let (columns, _) = loose_columns(table)?;
-    let value = planning.value(&expr, &columns, |expr| {
-        check_immutable(&expr, "generation expression is not immutable")?;
-        assign(expr, &columns, &column.name, &column.sql_type, &planning.environment().format)
-    })?;
-    Ok(state.create_physical_expr(value, &columns)?)
+    let value = planning.value(&expr, &columns, Assignment::to(Clause::Generation, &[column]))?.expr;
+    check_immutable(&value, "generation expression is not immutable")?;
+    planning.compile(value, &columns)
 }
 
 /// Refuses an expression whose value for one row changes with time.
@@ -334,153 +317,28 @@ pub(crate) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError
 }
 
 /// The compiled DEFAULT of a column.
-fn default_of(
-    planning: &Planning,
-    state: &SessionState,
-    column: &Column,
-) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
+fn default_of(planning: &Planning, column: &Column) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
     let Some(text) = &column.default else { return Ok(None) };
-    let schema = DFSchema::empty();
-    let expr = planning.expression(&parse_expression(text)?, &schema, &[])?;
-    let expr = read_by(expr, column);
-    let expr = assign(expr, &schema, &column.name, &column.sql_type, &planning.environment().format)?;
-    let expr = planning.simplify(planning.coerced(expr)?)?;
-    Ok(Some(state.create_physical_expr(expr, &schema)?))
+    let schema = Arc::new(DFSchema::empty());
+    let value = planning.value(&parse_expression(text)?, &schema, Assignment::to(Clause::Default, &[column]))?;
+    planning.compile(value.expr, &schema).map(Some)
 }
 
 /// Evaluates a constant as a value of `sql_type`.
 pub(crate) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
-    let schema = DFSchema::empty();
-    let planned = planning.expression(expr, &schema, &[])?;
-    let assigned = assign(planned, &schema, "argument", sql_type, &planning.environment().format)?;
-    match planning.simplify(planning.coerced(assigned)?)? {
-        Expr::Literal(value, _) => Ok(value),
-        _ => Err(SqlError::unsupported(format!("argument {expr} must be a constant"))),
-    }
+    let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
+    let column = Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None };
+    let value = planning.value(expr, &DFSchema::empty(), Assignment::to(Clause::Argument, &[&column]))?;
+    planning.folded(value.expr)?.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))
 }
 
-/// Converts an expression to a column's type, by the casts that PostgreSQL allows for assignments.
-pub(crate) fn assign(
-    expr: Expr,
-    schema: &DFSchema,
-    column: &str,
-    wanted: &SqlType,
-    format: &Arc<Format>,
-) -> Result<Expr, SqlError> {
-    if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr {
-        // A literal without a type is read as the column's type.
-        return Ok(typed(constant(text, &unpadded(wanted), format)?, wanted));
-    }
-    if matches!(&expr, Expr::Placeholder(placeholder) if placeholder.field.is_none()) {
-        return Ok(expr);
-    }
-    let (_, field) = expr.to_field(schema)?;
-    if field.data_type().is_null() {
-        return Ok(typed(ScalarValue::try_from(&wanted.arrow())?, wanted));
-    }
-    let given = SqlType::of_field(&field).ok_or_else(|| mismatch(column, wanted, &field.data_type().to_string()))?;
-    if matches!(&given, SqlType::Array(element) if matches!(**element, SqlType::Array(_))) {
-        return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
-    }
-    if !is_assignable(&given, wanted) {
-        return Err(mismatch(column, wanted, &base_name(&given)));
-    }
-    if *field.data_type() == wanted.arrow() {
-        return Ok(expr);
-    }
-    if *wanted == SqlType::Numeric(Some(NUMERIC_UNLIMITED)) && matches!(given, SqlType::Numeric(_)) {
-        // Converted by its digits, so that a value that is too long is refused instead of rounded.
-        return Ok(from_text(text_of(expr, given, format), wanted.clone(), format));
-    }
-    // A cast to varchar(n) truncates, but an assignment must refuse. So the length is checked later, when the row is
-    // built.
-    let field = unpadded(wanted).field("cast", true);
-    Ok(Expr::Cast(Cast { expr: Box::new(expr), field: Arc::new(field) }))
-}
-
-fn typed(value: ScalarValue, wanted: &SqlType) -> Expr {
-    let field = wanted.field("lit", true);
-    Expr::Literal(value, Some((&field).into()))
-}
-
-/// Adds the column's unit to an untyped text, such as MINUTE for an interval.
-pub(crate) fn read_by(expr: Expr, column: &Column) -> Expr {
-    match (expr, column.modifier) {
-        (Expr::Literal(ScalarValue::Utf8(Some(text)), metadata), Some(modifier)) => {
-            Expr::Literal(ScalarValue::Utf8(Some(modifier.with_unit(&text).into_owned())), metadata)
-        }
-        (expr, _) => expr,
-    }
-}
-
-/// The type without its length. Lengths are checked when the row is built, where errors can name the column.
-fn unpadded(sql_type: &SqlType) -> SqlType {
-    match sql_type {
-        SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
-        other => other.clone(),
-    }
-}
-
-fn is_assignable(given: &SqlType, wanted: &SqlType) -> bool {
-    use SqlType::{Char, Date, Float4, Float8, Int2, Int4, Int8, Numeric, Text, Timestamp, Timestamptz, Varchar};
-    let is_number = |t: &SqlType| matches!(t, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_));
-    let is_time = |t: &SqlType| matches!(t, Timestamptz | Timestamp | Date);
-    let is_text = |t: &SqlType| matches!(t, Text | Varchar(_) | Char(_));
-    given == wanted
-        || (is_number(given) && is_number(wanted))
-        || (is_time(given) && is_time(wanted))
-        || is_text(wanted)
-        || matches!((given, wanted), (SqlType::Array(a), SqlType::Array(b)) if is_element(a, b))
-}
-
-/// Whether a cast of the whole array converts its elements correctly. That holds for numbers, unless fractions would
-/// have to be rounded.
-fn is_element(given: &SqlType, wanted: &SqlType) -> bool {
-    use SqlType::{Float4, Float8, Int2, Int4, Int8, Numeric};
-    let is_number = |t: &SqlType| matches!(t, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_));
-    let is_whole = |t: &SqlType| matches!(t, Int2 | Int4 | Int8);
-    given.arrow() == wanted.arrow() || (is_number(given) && is_number(wanted) && (is_whole(given) || !is_whole(wanted)))
-}
-
-fn base_name(sql_type: &SqlType) -> String {
-    match sql_type {
-        SqlType::Numeric(_) => "numeric".to_owned(),
-        SqlType::Varchar(_) => "character varying".to_owned(),
-        SqlType::Char(_) => "character".to_owned(),
-        other => other.to_string(),
-    }
-}
-
-fn mismatch(column: &str, wanted: &SqlType, given: &str) -> SqlError {
-    let wanted = base_name(wanted);
-    SqlError::new(
-        DATATYPE_MISMATCH,
-        format!("column \"{column}\" is of type {wanted} but expression is of type {given}"),
-    )
-    .with_hint("You will need to rewrite or cast the expression.")
+pub(crate) fn columns_at<'a>(table: &'a Table, positions: &[usize]) -> Vec<&'a Column> {
+    positions.iter().map(|position| &table.schema.columns[*position]).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn assignments_follow_postgresqls_casts() {
-        use SqlType::{Bool, Date, Float8, Int4, Int8, Jsonb, Numeric, Text, Timestamptz, Varchar};
-        for (given, wanted) in [
-            (Int8, Int4),
-            (Float8, Int4),
-            (Numeric(None), Float8),
-            (Int4, Text),
-            (Date, Timestamptz),
-            (Text, Varchar(Some(3))),
-        ] {
-            assert!(is_assignable(&given, &wanted), "{given} to {wanted}");
-        }
-        for (given, wanted) in [(Text, Int4), (Int4, Bool), (Text, Jsonb), (Int8, Timestamptz)] {
-            assert!(!is_assignable(&given, &wanted), "{given} to {wanted}");
-        }
-    }
 
     #[test]
     fn texts_are_cut_to_their_columns_or_refused() {

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch};
-use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
@@ -23,14 +23,15 @@ use meridian_client::cluster::twins::Twins;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, RowStream};
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
-use meridian_planner_logical::plan::{Planning, bind};
+use meridian_planner_logical::plan::{Assignment, Planned, Planning};
 use meridian_planner_physical::explain::{ChangePlan, Measured};
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
 use meridian_planner_syntax::statements::returning::Returning;
-use meridian_planner_syntax::statements::update_delete::{Change, STORED, is_default, parameter_number, value_name};
+use meridian_planner_syntax::statements::update_delete::{Change, STORED, is_default, value_name};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::object::TriggerEvent;
@@ -38,20 +39,20 @@ use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, WINDOWING_ERROR};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{ColumnId, SqlType};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
 use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
-use super::insert::{learn, literals};
 use super::returning::Written;
-use super::rows::{RowMaker, assign, check_updatable, read_by};
+use super::rows::{RowMaker, check_updatable, columns_at};
 use super::table_writer::commit_own;
 use crate::ddl::constraints::referring;
-use crate::dispatch::{Described, learn_all};
-use crate::query::{analyse, check_parameters, types_of};
+use crate::dispatch::Described;
+use crate::query::columns::field_of;
+use crate::query::learn_of;
 use crate::routines::Write;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -238,20 +239,14 @@ impl Session {
         let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
-        let (query, returning, carried) = queries(change, &table, &planning, &types_of(parameters), is_numbered)?;
-        let plan = planning.query(&query, &types_of(parameters))?;
-        check_parameters(&plan, parameters)?;
-        let plan = planning.analyze(valued(bind(plan, parameters)?, &table, carried.end, &computed, &planning)?)?;
+        let (query, returning, carried) = queries(change, &table, &planning, is_numbered)?;
+        let plan = valued(&planning, &query, &table, carried.end, &computed)?;
         let written = written_schema(&table, &plan, carried.clone());
         let is_reset = |position: &usize| {
             values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
         };
         let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
-        let maker = change
-            .values
-            .as_ref()
-            .map(|_| RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base))
-            .transpose()?;
+        let maker = change.values.as_ref().map(|_| RowMaker::new(Arc::clone(&table), given, &planning)).transpose()?;
         let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
         let plan = planning.optimize(plan)?;
         let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
@@ -289,20 +284,12 @@ impl Session {
         known: &[Option<SqlType>],
     ) -> Result<Described, SqlError> {
         let (table, mut known) = (catalog.target(&change.target.name)?, known.to_vec());
-        for (name, value) in change.computed() {
-            if let (Some(number), Some(position)) = (parameter_number(value), table.schema.position(name)) {
-                learn(&mut known, number, &table.schema.columns[position].sql_type);
-            }
-        }
+        let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = &with_stored(catalog, &table);
-        let planning = self.planning(catalog);
-        let (query, returning, carried) = queries(change, &table, &planning, &known, false)?;
-        let (found, _) = analyse(&planning, &query, &known)?;
-        learn_all(&mut known, found);
-        let schema = match carried.is_empty() {
-            true => table.schema.arrow(),
-            false => written_schema(&table, &planning.analyze(planning.query(&query, &known)?)?, carried),
-        };
+        let planning = self.planning(catalog).with_types(&known);
+        let (query, returning, carried) = queries(change, &table, &planning, false)?;
+        let schema = written_schema(&table, &valued(&planning, &query, &table, carried.end, &computed)?, carried);
+        learn_of(&planning, &mut known);
         self.describe_returning(
             returning.as_ref(),
             Written { table: &table, rows: RecordBatch::new_empty(schema), catalog },
@@ -416,24 +403,20 @@ fn queries(
     change: &Change,
     table: &Table,
     planning: &Planning,
-    types: &[Option<SqlType>],
     is_numbered: bool,
 ) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
     let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
     if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
-        let columns_of = |query: &ast::Query| {
-            Ok(planning.query(query, types)?.schema().fields().iter().map(|of| of.name().clone()).collect())
-        };
+        let columns_of = |query: &ast::Query| Ok(planning.bind(query)?.names);
         (*returning, carried) = returning.joined(table, &change.others, &columns_of)?;
     }
     let first = table.schema.columns.len() + usize::from(is_numbered);
     Ok((change.rows(table, &carried, is_numbered)?, returning, first..first + carried.len()))
 }
 
-fn written_schema(table: &Table, plan: &LogicalPlan, carried: Range<usize>) -> SchemaRef {
-    let carried = plan.schema().fields()[carried].iter().enumerate();
-    let carried =
-        carried.map(|(index, field)| Field::clone(field).with_name(value_name(index).value).with_nullable(true));
+fn written_schema(table: &Table, planned: &Planned, carried: Range<usize>) -> SchemaRef {
+    let field = |at: usize| field_of(&planned.columns[at], planned.plan.schema().field(at).data_type());
+    let carried = carried.enumerate().map(|(index, at)| field(at).with_name(value_name(index).value));
     Arc::new(Schema::new(table.schema.columns.iter().map(Column::field).chain(carried).collect::<Vec<_>>()))
 }
 
@@ -453,40 +436,15 @@ fn may_change(change: &Change, table: &Table, id: ColumnId) -> bool {
         || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
 }
 
-/// Keeps the first `kept` columns, and converts the others to values for the table's columns `given`.
+/// Plans a query whose columns from `first` on are new values for the table's columns `given`.
 pub(crate) fn valued(
-    plan: LogicalPlan,
-    table: &Table,
-    kept: usize,
-    given: &[usize],
     planning: &Planning<'_>,
-) -> Result<LogicalPlan, SqlError> {
-    check_per_row(&plan)?;
-    let literals = literals(&plan, kept + given.len());
-    let schema = Arc::clone(plan.schema());
-    let mut exprs = Vec::with_capacity(kept + given.len());
-    for (index, column) in schema.columns().into_iter().enumerate() {
-        let expr = match index.checked_sub(kept).map(|at| &table.schema.columns[given[at]]) {
-            None => Expr::Column(column),
-            Some(target) => {
-                let value = literals[index].clone().unwrap_or(Expr::Column(column));
-                let format = &planning.environment().format;
-                assign(read_by(value, target), &schema, &target.name, &target.sql_type, format)?
-            }
-        };
-        exprs.push(expr.alias(format!("c{index}")));
-    }
-    Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
-}
-
-/// Refuses new values that are not computed from one row each. A set of values would multiply the row.
-fn check_per_row(plan: &LogicalPlan) -> Result<(), SqlError> {
-    match plan {
-        LogicalPlan::Projection(projection) => check_per_row(&projection.input),
-        LogicalPlan::Window(_) => Err(SqlError::new(WINDOWING_ERROR, "window functions are not allowed in UPDATE")),
-        LogicalPlan::Unnest(_) => Err(SqlError::unsupported("set-returning functions are not allowed in UPDATE")),
-        _ => Ok(()),
-    }
+    query: &ast::Query,
+    table: &Table,
+    first: usize,
+    given: &[usize],
+) -> Result<Planned, SqlError> {
+    planning.assigned(query, Assignment { clause: Clause::Update, columns: &columns_at(table, given), first })
 }
 
 pub(crate) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {

@@ -5,16 +5,16 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use arrow::array::{ArrayRef, RecordBatch};
-use datafusion::common::DFSchema;
-use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::cast_value;
-use meridian_planner_logical::plan::{Planning, bind, one_row};
+use meridian_planner_logical::plan::Assignment;
 use meridian_planner_physical::texts::texts_of;
 use meridian_planner_syntax::routines::calls::calls_any;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
@@ -24,9 +24,8 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR, UNDEFINED_PARAMETER};
 use tokio_util::sync::CancellationToken;
 
-use super::rows::{RowMaker, assign, read_by};
+use super::rows::RowMaker;
 use super::table_writer::TableWriter;
-use crate::query::{check_parameters, types_of};
 use crate::session::Session;
 use crate::stream::cancellable;
 
@@ -79,14 +78,12 @@ impl Session {
         cells: &[((usize, usize), &Column, ast::Expr)],
         parameters: &[ScalarValue],
     ) -> Result<Computed, SqlError> {
-        let (planning, schema, types) = (self.planning(&writer.catalog), DFSchema::empty(), types_of(parameters));
-        let mut exprs = Vec::with_capacity(cells.len());
-        for (_, column, expr) in cells {
-            let expr = read_by(planning.expression(expr, &schema, &types)?, column);
-            let expr = assign(expr, &schema, &column.name, &column.sql_type, &planning.environment().format)?;
-            exprs.push(expr.alias(format!("c{}", exprs.len())));
-        }
-        let row = self.evaluate_row(&planning, exprs, parameters, &writer.cancel).await?;
+        let plan = {
+            let planning = self.planning(&writer.catalog).with_parameters(parameters);
+            let (columns, values): (Vec<_>, Vec<_>) = cells.iter().map(|(_, column, expr)| (*column, expr)).unzip();
+            planning.optimize(planning.row(&values, Assignment::to(Clause::Values, &columns))?)?
+        };
+        let row = self.evaluate_row(&plan, &writer.cancel).await?;
         cells
             .iter()
             .zip(row.columns())
@@ -94,17 +91,8 @@ impl Session {
             .collect()
     }
 
-    async fn evaluate_row(
-        &self,
-        planning: &Planning<'_>,
-        exprs: Vec<Expr>,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<RecordBatch, SqlError> {
-        let plan = one_row(exprs)?;
-        check_parameters(&plan, parameters)?;
-        let plan = planning.optimize(planning.analyze(bind(plan, parameters)?)?)?;
-        let plan = self.physical(&plan, cancel).await?;
+    async fn evaluate_row(&self, plan: &LogicalPlan, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
+        let plan = self.physical(plan, cancel).await?;
         let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
         let batches = cancellable(cancel, collect(plan, tasks)).await?;
         let row = batches.into_iter().find(|batch| batch.num_rows() == 1);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::{Field, Schema};
+use arrow::datatypes::Schema;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::returning::relation_of;
 use crate::dispatch::{Described, learn_all};
-use crate::query::columns::{schema_of, text_column};
+use crate::query::columns::{field_of, schema_of, text_column};
 use crate::session::Session;
 use crate::stream::{collect, ready_within};
 
@@ -45,7 +45,7 @@ impl Session {
             let rows = match self.dispatch(step, parameters, cancel).await? {
                 Outcome::Rows { columns, schema, rows, .. } => {
                     let fields =
-                        schema.fields().iter().zip(columns).map(|(field, of)| Field::clone(field).with_name(of.name));
+                        schema.fields().iter().zip(columns).map(|(field, of)| field_of(&of, field.data_type()));
                     let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
                     let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
                     reservations.push(memory);

@@ -17,13 +17,13 @@ use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Relations;
-use meridian_planner_logical::set_function::SetCall;
-use meridian_planner_logical::types::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::relations::{Facts, Relations};
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
 use meridian_planner_syntax::name::Name;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
@@ -81,8 +81,8 @@ impl Relations for GenericCatalog<'_> {
         Some(Arc::new(GenericTable { table, schema }))
     }
 
-    fn is_hypertable(&self, name: &Name) -> bool {
-        self.catalog.is_hypertable(name)
+    fn facts(&self, name: &Name) -> Facts {
+        self.catalog.facts(name)
     }
 
     fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
@@ -93,21 +93,26 @@ impl Relations for GenericCatalog<'_> {
         None
     }
 
-    fn table_function(&self, _name: &str) -> Option<Arc<dyn TableProvider>> {
-        None
+    fn user_functions(&self, _name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+        Err(no_routines())
+    }
+
+    fn routine(&self, _: &Handle, _: &[usize], _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+        Err(no_routines())
     }
 
     fn objects(&self) -> Arc<dyn Objects> {
         Arc::new(Unnamed)
     }
 
-    fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("{relation} is looked at by one statement")))
+    fn enums(&self) -> Enums {
+        Enums::default()
     }
+}
 
-    fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("the rows of {} are those of one statement", call.function.name())))
-    }
+/// Routines come and go while a plan is cached, so no call may depend on which of them exist.
+fn no_routines() -> SqlError {
+    SqlError::new(INTERNAL_ERROR, "routines are looked up by one statement")
 }
 
 /// Refuses to look up objects. Their OIDs and names may change while a plan is cached.

@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::expr::{InList, ScalarFunction};
-use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use datafusion::sql::sqlparser::ast;
 use meridian_fragment::{PlanWalk, TreeWalk};
@@ -21,13 +20,11 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
 use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::types::comparisons::known_type;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_query_text;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
@@ -212,18 +209,15 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     };
     check_clock_words(asked, &shape)?;
     let catalog = GenericCatalog::new(asked.catalog);
-    let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog)
-        .with_plan_parameters(&generic, asked.parameters.len());
-    let known: Vec<_> = asked.parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
-    let generic_plan = generic.finish(planning.query(&tree, &generic.types(&known))?)?;
+    let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
+    let (planned, generic_plan) = (planning.query(&tree), generic.finish());
     if !generic_plan.unfit.is_empty() {
         return Ok(Attempt::Unfit(generic_plan.unfit));
     }
-    check_texts(&generic_plan.plan)?;
-    let plan = planning.analyze(generic_plan.plan)?;
-    check_times(&plan)?;
-    let columns = traced_columns(&plan)?;
-    let logical = plan_parameters_as_functions(planning.optimize(plan)?)?;
+    let planned = planned?;
+    check_times(&planned.plan)?;
+    let columns = traced_columns(&planned.plan, planned.columns.clone());
+    let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
     let template = Template {
@@ -269,46 +263,6 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
         _ => Ok(TreeNodeRecursion::Continue),
     };
     plan.apply_nested(|plan| plan.apply_exprs(|expr| expr.apply(check)))?;
-    Ok(())
-}
-
-/// Refuses text parameters beside other types. A literal there would be read as the other type, but a plan parameter
-/// only has its own type.
-fn check_texts(plan: &LogicalPlan) -> Result<()> {
-    plan.apply_nested(|plan| {
-        let schema = merge_schema(&plan.inputs());
-        let is_text_plan_parameter = |expr: &Expr| {
-            matches!(expr, Expr::Placeholder(placeholder) if placeholder.field.as_ref().is_some_and(|field| {
-                matches!(SqlType::of_field(field), Some(SqlType::Text))
-            }))
-        };
-        let check_pair = |left: &Expr, right: &Expr| {
-            let other = match (is_text_plan_parameter(left), is_text_plan_parameter(right)) {
-                (false, true) => left,
-                (true, false) => right,
-                _ => return Ok(()),
-            };
-            match known_type(other, &schema) {
-                Some(SqlType::Text | SqlType::Varchar(_)) => Ok(()),
-                _ => plan_err!("a text beside another type is not kept"),
-            }
-        };
-        let check = |expr: &Expr| {
-            match expr {
-                Expr::BinaryExpr(BinaryExpr { left, right, .. }) => check_pair(left, right)?,
-                Expr::InList(InList { expr, list, .. }) => {
-                    list.iter().try_for_each(|item| check_pair(expr, item))?;
-                }
-                Expr::Between(between) => {
-                    check_pair(&between.expr, &between.low)?;
-                    check_pair(&between.expr, &between.high)?;
-                }
-                _ => {}
-            }
-            Ok(TreeNodeRecursion::Continue)
-        };
-        plan.apply_exprs(|expr| expr.apply(check))
-    })?;
     Ok(())
 }
 

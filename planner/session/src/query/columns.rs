@@ -1,12 +1,13 @@
 //! Columns of results that the session makes itself, without a plan.
 
-use arrow::datatypes::{Field, Schema};
+use arrow::datatypes::{DataType, Field, Schema};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_syntax::statement::ComputedCall;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::UNDEFINED_COLUMN;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_COLUMN};
 
 pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
     let typmod = sql_type.typmod();
@@ -25,9 +26,37 @@ pub(crate) fn text_column(name: &str) -> OutputColumn {
     column(name, SqlType::Text)
 }
 
+/// The result's column for a table's.
+pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
+    let untyped = || SqlError::new(INTERNAL_ERROR, format!("column \"{}\" has no type", field.name()));
+    let plain = column(field.name(), SqlType::of_field(field).ok_or_else(untyped)?);
+    Ok(match Modifier::of_field(field) {
+        Some(Modifier::Enum(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
+        Some(modifier) => OutputColumn { typmod: modifier.typmod(), ..plain },
+        None => plain,
+    })
+}
+
+pub(crate) fn modifier_of(column: &OutputColumn) -> Option<Modifier> {
+    column.enum_oid.map(Modifier::Enum).or_else(|| Modifier::of_typmod(&column.sql_type, column.typmod))
+}
+
+/// The field by which a later query reads a result's column, whose values are held as `data_type`.
+pub(crate) fn field_of(column: &OutputColumn, data_type: &DataType) -> Field {
+    let field = match column.catalog_type.filter(|of| of.arrow() == *data_type) {
+        Some(of) => of.field(&column.name, true),
+        // The digits of a computed numeric are no typmod.
+        None if matches!(column.sql_type, SqlType::Numeric(_)) && column.typmod < 0 => {
+            Field::new(&column.name, data_type.clone(), true)
+        }
+        None => column.sql_type.field(&column.name, true).with_data_type(data_type.clone()),
+    };
+    modifier_of(column).into_iter().fold(field, |field, modifier| modifier.mark(field))
+}
+
 /// The Arrow schema of these columns.
 pub(crate) fn schema_of(columns: &[OutputColumn]) -> Schema {
-    let field = |column: &OutputColumn| column.sql_type.field(&column.name, true);
+    let field = |column: &OutputColumn| field_of(column, &column.sql_type.arrow());
     Schema::new(columns.iter().map(field).collect::<Vec<Field>>())
 }
 

@@ -7,6 +7,7 @@ use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::routines::routine::{Parameter, Routine, RoutineName};
@@ -74,7 +75,7 @@ impl Session {
             Some(_) => return Err(exists(routine)),
             None => drop(self.keep_new_object(object, catalog).await?),
         }
-        if self.planning(catalog).is_built_in(&routine.name.name) {
+        if is_built_in(&routine.name.name) {
             let message = format!("a built-in function has the same name; call this one as {}", routine.path());
             self.notice("WARNING", WARNING, message);
         }

@@ -49,7 +49,7 @@ impl Session {
         }
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
-        trigger.condition.iter_mut().for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
+        trigger.condition.iter_mut().for_each(|text| qualify_calls(catalog, text));
         self.check_condition(&trigger, &table, catalog).await?;
         self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {

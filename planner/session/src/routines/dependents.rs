@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::routines::qualified;
@@ -19,7 +19,7 @@ use crate::session::Session;
 
 impl Session {
     pub(crate) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        expressions_of(table).for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
+        expressions_of(table).for_each(|text| qualify_calls(catalog, text));
     }
 
     /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.
@@ -110,9 +110,9 @@ fn expressions_of(table: &mut Table) -> impl Iterator<Item = &mut String> {
 }
 
 /// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
-pub(crate) fn qualify_calls(catalog: &StatementCatalog, text: &mut String, planning: &Planning) {
+pub(crate) fn qualify_calls(catalog: &StatementCatalog, text: &mut String) {
     for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
-        if let Some(found) = catalog.routines(&name).first().filter(|_| !planning.is_built_in(&name.name)) {
+        if let Some(found) = catalog.routines(&name).first().filter(|_| !is_built_in(&name.name)) {
             text.replace_range(range, &qualified(&found.namespace, &name.name));
         }
     }

@@ -6,19 +6,23 @@ use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::Schema;
 use datafusion::common::DFSchema;
-use datafusion::logical_expr::{Expr, ExprSchemable};
+use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{ColumnBuilder, Format};
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::routines::datum::{Datum, Type, record_fields};
 use meridian_planner_catalog::routines::function::is_user_function;
-use meridian_planner_logical::plan::Relations;
+use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::literal;
@@ -128,11 +132,8 @@ impl Session {
         let memory = self.code_memory();
         let batch = concat_batches(&schema, &collect(rows, &memory).await?)?;
         let (enums, mut columns) = (self.current_catalog().enums(), Vec::new());
-        for ((column, field), values) in described.iter().zip(schema.fields()).zip(batch.columns()) {
-            let named = Type::of_field(field, &enums).ok().filter(|of| of.name.is_some());
-            let named =
-                named.or_else(|| column.catalog_type.filter(|of| of.is_named()).map(|of| Type::named(of.name())));
-            columns.push(Datum::new(values, named.unwrap_or_else(|| column.sql_type.clone().into()))?);
+        for (column, values) in described.iter().zip(batch.columns()) {
+            columns.push(Datum::new(values, type_of(column, &enums))?);
         }
         let fields =
             described.into_iter().zip(&columns).map(|(column, values)| (column.name, values.of.clone())).collect();
@@ -301,17 +302,16 @@ impl Session {
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let (columns, catalog) = (Arc::new(DFSchema::try_from(Arc::clone(&schema)).ok()?), self.current_catalog());
         let planning = self.planning(&catalog);
-        let value = planning.value(expr, &columns, Ok).ok()?;
+        let value = planning.value(expr, &columns, Assignment::to(Clause::Argument, &[])).ok()?;
         let needs_statement = |part: &Expr| {
             Ok(matches!(part, Expr::ScalarFunction(call)
                 if call.func.as_async().is_some() || is_user_function(&call.func) || ["set_config", "pg_trigger_depth"].contains(&call.name())))
         };
-        if value.exists(needs_statement).ok()? {
+        if value.expr.exists(needs_statement).ok()? {
             return None;
         }
-        let of = Type::of_field(&value.to_field(columns.as_ref()).ok()?.1, &catalog.enums()).ok()?;
-        let value = planning.simplify_over(value, Arc::clone(&columns)).ok()?;
-        Some(Compiled { expr: self.gateway.base.create_physical_expr(value, &columns).ok()?, schema, of })
+        let of = type_of(&value.column, &catalog.enums());
+        Some(Compiled { expr: planning.compile(value.expr, &columns).ok()?, schema, of })
     }
 
     pub(super) fn scalar_of(&self, value: Value) -> Datum {
@@ -454,5 +454,15 @@ fn show_record(
         Usage::IsNull => show(&null_if(record.values.iter().all(Datum::is_null))),
         Usage::IsNotNull => show(&null_if(record.is_null || record.values.iter().any(Datum::is_null))),
         Usage::Wplaceholder | Usage::Json => show(&record.text(format)),
+    }
+}
+
+fn type_of(column: &OutputColumn, enums: &Enums) -> Type {
+    let of_catalog = column.catalog_type.filter(|of| of.is_named() || *of == CatalogType::Oid);
+    let of_enum = column.enum_oid.and_then(|oid| enums.by_oid(oid));
+    match (of_catalog, of_enum) {
+        (Some(of), _) => Type::named(of.name()),
+        (_, Some(of)) => Type::named(&of.shown()),
+        _ => column.sql_type.clone().into(),
     }
 }

@@ -10,12 +10,13 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::actor::role_name;
-use meridian_planner_catalog::routines::callee::{Callee, Candidate, Declared, choose, no_routine};
+use meridian_planner_catalog::routines::callee::{Callee, Candidate, Declared, choose};
 use meridian_planner_catalog::routines::datum::{Datum, Type};
 use meridian_planner_catalog::routines::function::{Calls, Results};
 use meridian_planner_catalog::routines::lookup::INTERNAL;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::call_of;
+use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::routines::routine::Routine;
@@ -23,7 +24,9 @@ use meridian_planner_syntax::routines::statement::{Call, CodeStatement};
 use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::statements::update_delete::parameter_number;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_STATEMENT, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_STATEMENT, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE,
+};
 
 use super::frame::{Frame, Rows, Value, within};
 use super::interpret::{Flow, Interpreter};
@@ -106,7 +109,7 @@ impl Session {
             }
         }
         let (parameters, given) = match &call.arguments {
-            Some(query) => analyse(&self.planning(catalog), query, &known)?,
+            Some(query) => analyse(self.planning(catalog), query, &known)?,
             None => (or_texts(known), Vec::new()),
         };
         let given: Vec<_> = given.into_iter().map(|column| Some(Type::from(column.sql_type))).collect();
@@ -398,7 +401,12 @@ pub(super) fn joined(pieces: &[Vec<Datum>], place: usize, of: Type) -> Result<Da
 }
 
 fn procedures(catalog: &StatementCatalog, call: &Call) -> Result<Vec<Candidate>, SqlError> {
-    catalog.candidates(&call.name, true)?.ok_or_else(|| no_routine("procedure", &call.name, &[]))
+    let name = &call.name.name;
+    if catalog.routines(name).is_empty() && is_built_in(&name.name) {
+        let error = SqlError::new(WRONG_OBJECT_TYPE, format!("{} is not a procedure", name.name));
+        return Err(error.with_hint("To call a function, use SELECT."));
+    }
+    catalog.procedures(&call.name)
 }
 
 fn output_columns(callee: &Callee) -> Option<Vec<OutputColumn>> {

@@ -303,12 +303,7 @@ impl Session {
                 false => joined(rows, place, column.sql_type.clone().into())?.values,
             });
         }
-        let maker = RowMaker::new(
-            Arc::clone(table),
-            (0..columns.len()).collect(),
-            &self.planning(&catalog),
-            &self.gateway.base,
-        )?;
+        let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &self.planning(&catalog))?;
         maker.complete(&columns, rows.len())
     }
 

@@ -130,7 +130,7 @@ fn errors_are_postgresqls() {
     check("SELECT nothing FROM metrics", "42703", "column \"nothing\" does not exist");
     check("SELECT m.nothing FROM metrics m", "42703", "column m.nothing does not exist");
     check("SELECT x.v FROM metrics m", "42P01", "missing FROM-clause entry for table \"x\"");
-    check("SELECT frob(1)", "42883", "function frob does not exist");
+    check("SELECT frob(1)", "42883", "function frob(integer) does not exist");
     check("SELECT 'a'::geometry", "42704", "type \"geometry\" does not exist");
     check(
         "SELECT host FROM metrics m JOIN hosts h ON m.host = h.host",
@@ -320,6 +320,6 @@ fn jsonb_is_looked_into() {
         "[1, {\"b\": \"x\"}, 2.50]|[1, {\"b\": \"x\"}, 2.50]|NULL",
     );
     check(&format!("{json} -> 'a' -> 2, {json} #> '{{a,1,b}}', {json} #>> '{{a,1,b}}'"), "2.50|\"x\"|x");
-    fails(&format!("{json} @? '$.a'"), "0A000", "operator @? of jsonb is not supported");
+    fails(&format!("{json} @? '$.a'"), "0A000", "operator @? is not supported");
     fails("'a'::text -> 'b'", "42883", "operator does not exist: text -> unknown");
 }

@@ -83,7 +83,7 @@ fn what_is_no_policy_is_refused() {
     check("SELECT alter_job(1234)", "42704", "job 1234 not found");
     check("SELECT delete_job(1234)", "42704", "job 1234 not found");
     check("SELECT delete_job(1234)", "42704", "job 1234 not found");
-    check("SELECT run_job(1234)", "42809", "run_job(unknown) is a procedure");
+    check("SELECT run_job(1234)", "42809", "run_job(integer) is a procedure");
     check("SELECT drop_chunks('metrics')", "22023", "invalid time range for dropping chunks");
     assert_eq!(jobs(&bench), []);
 }
@@ -105,7 +105,7 @@ fn a_job_is_altered_in_a_select_list_and_in_from() {
         "(1000,00:05:00,00:05:00,3,00:05:00,t,\"{\"\"drop_after\"\": \"\"1 day\"\", \"\"hypertable_id\"\": 1}\",\
          \"2030-01-01 00:00:00+00\",_timescaledb_functions.policy_retention_check,f,,)"
     );
-    assert_eq!(bench.texts("SELECT * FROM alter_job(7, if_exists => true)"), Vec::<String>::new());
+    assert_eq!(bench.texts("SELECT * FROM alter_job(7, if_exists => true)"), [["NULL"; 12].join("|")]);
     assert_eq!(notices(&bench), ["job 7 not found, skipping"]);
 }
 

@@ -11,7 +11,7 @@ use super::program::Program;
 use super::reading::{ahead, list, name, string, text_until};
 use super::routine::{Routine, RoutineName, language};
 use super::trigger::CreateTrigger;
-use crate::calls::Callable;
+use crate::calls::PROCEDURES;
 use crate::name::Name;
 use crate::tokens::Cursor;
 
@@ -111,10 +111,10 @@ impl CodeStatement {
     /// Reads a CALL in the form of its SELECT; `None` for a built-in procedure that runs within a plan.
     pub(crate) fn of_call(query: &ast::Query) -> Option<Self> {
         let call = Call::of_query(query)?;
-        match Callable::find(&call.name.name.name).map(|built_in| built_in.name) {
-            Some("run_job") if call.name.arguments.len() == 1 => Some(Self::RunJob(call)),
-            Some(_) => None,
-            None => Some(Self::Call(call)),
+        match call.name.name.name.as_str() {
+            "run_job" if call.name.arguments.len() == 1 => Some(Self::RunJob(call)),
+            name if PROCEDURES.contains(&name) => None,
+            _ => Some(Self::Call(call)),
         }
     }
 }

@@ -1,74 +1,140 @@
-//! The functions about chunks, with arguments that are computed for each row. Each call returns its rows as an array,
-//! which the query unnests.
+//! The functions that list chunks or their sizes. Each call returns its rows as an array, which the query unnests.
 
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::split::date_time;
+use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::convert::constant;
-use meridian_planner_logical::set_function::{SetCall, SetFunction};
-use meridian_planner_syntax::calls::no_such_function;
-use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
-use meridian_proto::{SqlType, TimeUs};
+use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
+use meridian_proto::{ChunkId, SqlType, TimeRange, TimeUs};
 
 use super::ages::Age;
-use super::{Answer, Call};
+use super::{Answer, Call, record_text};
 use crate::continuous::time_column;
+use crate::relation::qualified_chunk_name;
+use crate::statement_catalog::StatementCatalog;
+use crate::timescale::chunk_rows::Sizes;
 use crate::virtual_table::texts;
 
-/// `show_chunks` and `drop_chunks`
-pub(super) async fn list(function: SetFunction, mut call: Call) -> Answer {
-    let mut set = SetCall::new(function, Arc::clone(&call.environment));
-    set.relation = call.text()?;
-    if let Some(relation) = &set.relation {
-        let table = call.catalog.hypertable(relation)?;
-        let time = &time_column(&table)?.sql_type;
-        let of_rows = (call.bound(time)?, call.bound(time)?);
-        set.is_verbose = function == SetFunction::DropChunks && call.flag()? == Some(true);
-        set.set_bounds(of_rows, (call.bound(&SqlType::Timestamptz)?, call.bound(&SqlType::Timestamptz)?))?;
-    }
-    Ok(texts(call.catalog.rows_of_call(set).await?.iter().flatten().map(ToString::to_string)))
+/// The end and the start of a range of chunks.
+type Bounds = (Option<TimeUs>, Option<TimeUs>);
+
+const UNBOUNDED: Bounds = (None, None);
+
+/// `show_chunks(relation, older_than, newer_than, created_before, created_after)`
+pub(super) async fn show(mut call: Call) -> Answer {
+    let table = call.listed_table()?;
+    let (of_rows, of_creation) = (call.bounds(&time_column(&table)?.sql_type)?, call.bounds(&SqlType::Timestamptz)?);
+    let chunks = chosen(&call.catalog, &table, of_rows, of_creation)?;
+    Ok(texts(names_of(&table, chunks.iter().map(|chunk| chunk.id))))
 }
 
-/// The functions about sizes. A row is a JSON array of texts.
-pub(super) async fn sizes(mut call: Call) -> Answer {
-    let function = SetFunction::find(call.name).ok_or_else(|| no_such_function(call.name, "regclass"))?;
-    let set = SetCall { relation: call.text()?, ..SetCall::new(function, Arc::clone(&call.environment)) };
-    let field = |value: &ScalarValue| (!value.is_null()).then(|| value.to_string());
-    let rows = call.catalog.rows_of_call(set).await?;
-    Ok(texts(rows.iter().map(|row| row.iter().map(field).collect::<serde_json::Value>().to_string())))
+/// `drop_chunks(relation, older_than, newer_than, verbose, created_before, created_after)`
+pub(super) async fn drop_chosen(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let table = call.listed_table()?;
+    let (of_rows, is_verbose) = (call.bounds(&time_column(&table)?.sql_type)?, call.flag()? == Some(true));
+    let of_creation = call.bounds(&SqlType::Timestamptz)?;
+    if (of_rows, of_creation) == (UNBOUNDED, UNBOUNDED) {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range for dropping chunks")
+            .with_hint("At least one of older_than and newer_than must be provided."));
+    }
+    let chunks = chosen(&call.catalog, &table, of_rows, of_creation)?;
+    call.catalog.check_table_owner(&table)?;
+    let names = names_of(&table, call.catalog.drop_chunks(&table, &chunks).await?.into_iter());
+    for name in names.iter().filter(|_| is_verbose) {
+        call.environment.tell("INFO", format!("dropping chunk {name}"), None);
+    }
+    Ok(texts(names))
+}
+
+/// The functions are STRICT, so NULL gives no rows.
+pub(super) async fn sizes(sizes: Sizes, mut call: Call) -> Answer {
+    let Some(relation) = call.text()? else { return Ok(texts([])) };
+    let rows = call.catalog.size_rows(sizes, &relation).await?;
+    Ok(texts(rows.iter().map(|row| record_text(row)).collect::<Result<Vec<_>, _>>()?))
+}
+
+/// Reads a bound such as `older_than` in units of a time column of type `time`; `None` for NULL. A text is read as that
+/// type, and an interval is subtracted from the current time.
+pub fn time_bound(
+    value: &ScalarValue,
+    time: &SqlType,
+    catalog: &StatementCatalog,
+    environment: &Arc<Environment>,
+) -> Result<Option<TimeUs>, SqlError> {
+    let value = match value.try_as_str().flatten() {
+        _ if value.is_null() => return Ok(None),
+        Some(text) => &constant(text, time, &environment.format)?,
+        None => value,
+    };
+    let of_local = |local: TimeUs| match time {
+        SqlType::Timestamptz if local.is_finite() => TimeUs(environment.format.time_zone.to_utc_us(local.0)),
+        _ => local,
+    };
+    Ok(match (value, time.arrow().is_integer()) {
+        (ScalarValue::Int16(number), true) => number.map(i64::from).map(TimeUs),
+        (ScalarValue::Int32(number), true) => number.map(i64::from).map(TimeUs),
+        (ScalarValue::Int64(number), true) => number.map(TimeUs),
+        (ScalarValue::IntervalMonthDayNano(Some(age)), false) => {
+            Some(Age::Interval(*age, time.clone()).time(catalog, environment)?)
+        }
+        (ScalarValue::Date32(days), false) => days.map(date_time).map(of_local),
+        (ScalarValue::TimestampMicrosecond(us, None), false) if *time != SqlType::Date => us.map(TimeUs).map(of_local),
+        (ScalarValue::TimestampMicrosecond(us, _), _) if *time == SqlType::Timestamptz => us.map(TimeUs),
+        _ => {
+            let given = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid time argument type \"{given}\""))
+                .with_hint(format!("Try casting the argument to \"{time}\".")));
+        }
+    })
+}
+
+/// The chunks between bounds for their rows, or between bounds for the times of their creation.
+fn chosen(
+    catalog: &StatementCatalog,
+    table: &Table,
+    of_rows: Bounds,
+    of_creation: Bounds,
+) -> Result<Vec<Arc<Chunk>>, SqlError> {
+    let is_by_creation = of_creation != UNBOUNDED;
+    if is_by_creation && of_rows != UNBOUNDED {
+        let message = "cannot specify older_than or newer_than together with created_before or created_after";
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
+    }
+    let (older, newer) = if is_by_creation { of_creation } else { of_rows };
+    if older.zip(newer).is_some_and(|(older, newer)| older <= newer) {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range")
+            .with_hint("The start of the time range must be before the end."));
+    }
+    let fits = |chunk: &Arc<Chunk>| {
+        let range =
+            if is_by_creation { chunk.created.map(|at| TimeRange { start: at, end: at }) } else { Some(chunk.range) };
+        range.is_some_and(|range| {
+            older.is_none_or(|older| range.end <= older) && newer.is_none_or(|newer| range.start >= newer)
+        })
+    };
+    Ok(catalog.chunks_of(table).into_iter().filter(fits).collect())
+}
+
+fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<String> {
+    let Some(hypertable) = table.hypertable() else { return vec![] };
+    chunks.map(|chunk| qualified_chunk_name(hypertable, chunk)).collect()
 }
 
 impl Call {
-    /// The next argument in units of a time column. An interval is subtracted from the current time.
-    fn bound(&mut self, time: &SqlType) -> Result<Option<TimeUs>, SqlError> {
-        let value = match self.any() {
-            value if value.is_null() => return Ok(None),
-            ScalarValue::Utf8(Some(text)) => constant(&text, time, &self.environment.format)?,
-            value => value,
-        };
-        let of_local = |local: TimeUs| match time {
-            SqlType::Timestamptz if local.is_finite() => TimeUs(self.environment.format.time_zone.to_utc_us(local.0)),
-            _ => local,
-        };
-        Ok(match (&value, time.arrow().is_integer()) {
-            (ScalarValue::Int16(number), true) => number.map(i64::from).map(TimeUs),
-            (ScalarValue::Int32(number), true) => number.map(i64::from).map(TimeUs),
-            (ScalarValue::Int64(number), true) => number.map(TimeUs),
-            (ScalarValue::IntervalMonthDayNano(Some(age)), false) => {
-                Some(Age::Interval(*age, time.clone()).time(&self.catalog, &self.environment)?)
-            }
-            (ScalarValue::Date32(days), false) => days.map(date_time).map(of_local),
-            (ScalarValue::TimestampMicrosecond(us, None), false) if *time != SqlType::Date => {
-                us.map(TimeUs).map(of_local)
-            }
-            (ScalarValue::TimestampMicrosecond(us, _), _) if *time == SqlType::Timestamptz => us.map(TimeUs),
-            _ => {
-                let given = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
-                return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid time argument type \"{given}\""))
-                    .with_hint(format!("Try casting the argument to \"{time}\".")));
-            }
-        })
+    fn listed_table(&mut self) -> Result<Arc<Table>, SqlError> {
+        let missing = || SqlError::new(UNDEFINED_TABLE, "invalid hypertable or continuous aggregate");
+        let relation = self.text()?.ok_or_else(missing)?;
+        self.catalog.hypertable(&relation)
+    }
+
+    /// The next two arguments, in units of a time column.
+    fn bounds(&mut self, time: &SqlType) -> Result<Bounds, SqlError> {
+        let mut next = || time_bound(&self.any(), time, &self.catalog, &self.environment);
+        Ok((next()?, next()?))
     }
 }

@@ -10,7 +10,6 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::set_function::NodeFunction;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
@@ -35,11 +34,11 @@ const START_WAIT: Duration = Duration::from_secs(60);
 const NAME_BYTES_MAX: usize = 63;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    function("add_data_node", Returns::Record, |call| node_record(NodeFunction::Add, call).boxed()),
-    function("alter_data_node", Returns::Record, |call| node_record(NodeFunction::Alter, call).boxed()),
+    function("add_data_node", Returns::Record, |call| add(call).boxed()),
+    function("alter_data_node", Returns::Record, |call| alter(call).boxed()),
     function("delete_data_node", Returns::Bool, |call| delete(call).boxed()),
     function("ping_data_node", Returns::Bool, |call| ping(call).boxed()),
-    function("attach_data_node", Returns::Record, |call| node_record(NodeFunction::Attach, call).boxed()),
+    function("attach_data_node", Returns::Record, |call| attachments::attach(call).boxed()),
     function("detach_data_node", Returns::Int4, |call| attachments::detach(call).boxed()),
     function("block_new_chunks", Returns::Int4, |call| attachments::set_blocked(true, call).boxed()),
     function("allow_new_chunks", Returns::Int4, |call| attachments::set_blocked(false, call).boxed()),
@@ -49,20 +48,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     procedure("cleanup_copy_chunk_operation", |call| moves::clean_up(call).boxed()),
 ];
 
-pub(crate) async fn node_row(function: NodeFunction, call: Call) -> Result<Row, SqlError> {
-    match function {
-        NodeFunction::Add => add(call).await,
-        NodeFunction::Alter => alter(call).await,
-        NodeFunction::Attach => attachments::attach(call).await,
-    }
-}
-
-async fn node_record(function: NodeFunction, call: Call) -> Answer {
-    let format = Arc::clone(&call.environment.format);
-    record(&node_row(function, call).await?, &function.columns(), &format)
-}
-
-async fn add(mut call: Call) -> Result<Row, SqlError> {
+async fn add(mut call: Call) -> Answer {
     call.check_superuser()?;
     let name = call.node_name()?;
     let (host, port) = call.host_and_port()?;
@@ -71,7 +57,7 @@ async fn add(mut call: Call) -> Result<Row, SqlError> {
     if let Ok(node) = call.find_node(&name) {
         let if_not_exists = call.is_set()?;
         call.skip_if(if_not_exists, DUPLICATE_OBJECT, format!("data node \"{name}\" already exists"))?;
-        return Ok(call.server_row(&name, &node.address, &[false; 3]));
+        return call.server_record(&name, &node.address, &[false; 3]);
     }
     call.check_no_block()?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
@@ -84,7 +70,7 @@ async fn add(mut call: Call) -> Result<Row, SqlError> {
         ));
     }
     invite(call.catalog.maintenance.cluster()?, &name, &address).boxed().await?;
-    Ok(call.server_row(&name, &address, &[true; 3]))
+    call.server_record(&name, &address, &[true; 3])
 }
 
 /// Tells a waiting data node to join, and waits until it serves.
@@ -117,7 +103,7 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
     }
 }
 
-async fn alter(mut call: Call) -> Result<Row, SqlError> {
+async fn alter(mut call: Call) -> Answer {
     call.check_superuser()?;
     let node = call.node()?;
     let ((host, port), available) = (call.host_and_port()?, call.flag()?);
@@ -128,7 +114,7 @@ async fn alter(mut call: Call) -> Result<Row, SqlError> {
         call.place_now(PlacementCommand::AlterNode { node: node.id, change }).await?;
     }
     let is_available = node.state == NodeState::Live && available.unwrap_or(!node.standing.is_unavailable);
-    Ok(call.server_row(&node.name, &address, &[is_available]))
+    call.server_record(&node.name, &address, &[is_available])
 }
 
 async fn delete(mut call: Call) -> Answer {
@@ -196,10 +182,10 @@ impl Call {
         Ok((host.transpose()?, port.transpose()?))
     }
 
-    fn server_row(&self, name: &str, address: &str, flags: &[bool]) -> Row {
+    fn server_record(&self, name: &str, address: &str, flags: &[bool]) -> Answer {
         let (host, port) = split(address);
         let server = [text(name), text(host), i32::from(port).into(), text(&self.catalog.database)];
-        server.into_iter().chain(flags.iter().copied().map(ScalarValue::from)).collect()
+        record(&server.into_iter().chain(flags.iter().copied().map(ScalarValue::from)).collect::<Row>())
     }
 
     /// Reports that there is nothing to do, as a notice or as an error.

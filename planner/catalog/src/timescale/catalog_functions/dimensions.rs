@@ -15,6 +15,7 @@ use super::{Answer, Call, nothing};
 use crate::continuous::time_column;
 use crate::relation::Relation;
 use crate::statement_catalog::StatementCatalog;
+use crate::virtual_table::texts;
 
 /// `set_chunk_time_interval(hypertable, interval, dimension_name)`
 pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
@@ -187,4 +188,10 @@ pub(super) async fn detach_tablespaces(mut call: Call) -> Answer {
     let relation = call.text()?.unwrap_or_default();
     call.hypertable(&relation)?;
     Ok(ScalarValue::Int32(Some(0)))
+}
+
+/// `show_tablespaces(hypertable)`
+pub(super) async fn show_tablespaces(mut call: Call) -> Answer {
+    call.text()?.map(|relation| call.catalog.hypertable(&relation)).transpose()?;
+    Ok(texts([]))
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule;
-use meridian_planner_logical::set_function::alter_job_columns;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
 use meridian_proto::job::{Action, Job, Schedule, no_time};
@@ -18,7 +17,7 @@ use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 
 use super::actions::{NewAction, check_of};
 use super::policies::{Policy, Task, check_interval, create, full_config};
-use super::{Answer, Call, nothing};
+use super::{Answer, Call, nothing, record};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
 use crate::virtual_table::Row;
@@ -143,8 +142,8 @@ pub(super) async fn delete_job(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-/// Changes a job. Answers its new definition; `None` if there is no such job and `if_exists` is set.
-pub(crate) async fn alter_job(mut call: Call) -> Result<Option<Row>, SqlError> {
+/// Changes a job. Answers its new definition; NULL if there is no such job and `if_exists` is set.
+pub(super) async fn alter_job(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let found = call.job("alter");
     let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
@@ -156,7 +155,7 @@ pub(crate) async fn alter_job(mut call: Call) -> Result<Option<Row>, SqlError> {
         Ok(job) => job,
         Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
             call.environment.tell("NOTICE", format!("{}, skipping", error.message), None);
-            return Ok(None);
+            return Ok(ScalarValue::Utf8(None));
         }
         Err(error) => return Err(error),
     };
@@ -202,7 +201,7 @@ pub(crate) async fn alter_job(mut call: Call) -> Result<Option<Row>, SqlError> {
     let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start, action };
     let row = job_row(&altered(&job, &alter), &call.catalog);
     call.catalog.change(Command::AlterJob(Box::new(alter))).await?;
-    Ok(Some(row))
+    record(&row)
 }
 
 /// Whether the next start is the same by both schedules.
@@ -240,21 +239,6 @@ pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue
     let format = meridian_pgtypes::Format::default();
     let read = meridian_pgtypes::from_text(&SqlType::Jsonb, &Bytes::from(config), &format);
     read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))
-}
-
-/// `alter_job` in a SELECT list, where it returns a record.
-pub(super) async fn alter_job_record(call: Call) -> Answer {
-    let format = Arc::clone(&call.environment.format);
-    let Some(row) = alter_job(call).await? else { return Ok(ScalarValue::Utf8(None)) };
-    super::record(&row, &alter_job_columns(), &format)
-}
-
-pub(super) async fn alter_job_fields(call: Call) -> Answer {
-    let format = Arc::clone(&call.environment.format);
-    let row = alter_job(call).await?.unwrap_or_default();
-    let texts: Vec<_> =
-        super::field_texts(&row, &alter_job_columns(), &format)?.into_iter().map(ScalarValue::Utf8).collect();
-    Ok(ScalarValue::List(ScalarValue::new_list_nullable(&texts, &arrow::datatypes::DataType::Utf8)))
 }
 
 /// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. No job starts while the setting exists.

@@ -34,7 +34,7 @@ pub(super) fn subquery_of(expr: &Expr) -> Option<&Subquery> {
     }
 }
 
-pub(super) fn has_subquery(expr: &Expr) -> bool {
+pub(crate) fn has_subquery(expr: &Expr) -> bool {
     // The closure never fails.
     expr.exists(|expr| Ok(subquery_of(expr).is_some())).unwrap_or(false)
 }

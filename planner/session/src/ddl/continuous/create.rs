@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
+use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::split::date_time;
-use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::continuous::{literal, time_column};
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::rewrite::fixed_times::fix_times;
-use meridian_planner_logical::rewrite::views::map_relations;
+use meridian_planner_syntax::fixed_times::fix_times;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{ChunkInterval, CreateTable, HypertableCall};
 use meridian_planner_syntax::statements::continuous::{NewAggregate, Refresh};
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
@@ -30,7 +31,7 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::create_table::{columns_of_plan, defined};
+use crate::ddl::create_table::{columns_for, defined};
 use crate::routines::qualify_calls;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
@@ -112,7 +113,9 @@ impl Session {
 impl Design {
     fn try_new(new: &NewAggregate, catalog: &StatementCatalog, planning: &Planning) -> Result<Self, SqlError> {
         let mut query = BucketedQuery::try_new(&new.query)?;
-        check_immutable(&planning.query(&new.query, &[])?)?;
+        if planning.bind(&new.query)?.volatility >= Volatility::Volatile {
+            return Err(not_immutable());
+        }
         let (joined, source) = source_of(&query, catalog)?;
         let time = time_column(&source)?;
         let call = query.bucket(&joined, &time.name, &|name| source.schema.position(name).is_some())?;
@@ -126,13 +129,13 @@ impl Design {
         let tables: Vec<_> = query.relations()?.iter().filter_map(|of| catalog.storage(&of.name)).collect();
         let mut query = query.finish(&call, &spelling)?;
         fix_times(&mut query, &|name| is_timestamptz(name, &tables), &planning.environment().format);
-        let mut columns = columns_of_plan(&planning.analyze(planning.query(&query, &[])?)?, &new.columns)?;
+        let mut columns = columns_for(planning.query(&query)?.columns, &new.columns)?;
         columns[bucket].not_null = true;
         let mut query = map_relations(&query.to_string(), &mut |read| {
             let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
-        qualify_calls(catalog, &mut query, planning);
+        qualify_calls(catalog, &mut query);
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source })
     }
 
@@ -191,11 +194,6 @@ fn is_timestamptz(name: &str, tables: &[Arc<Table>]) -> bool {
     named.peek().is_some() && named.all(|column| column.sql_type == SqlType::Timestamptz)
 }
 
-fn check_immutable(plan: &LogicalPlan) -> Result<(), SqlError> {
-    let is_volatile = plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?;
-    if is_volatile { Err(not_immutable()) } else { Ok(()) }
-}
-
 /// The only hypertable or aggregate in FROM.
 fn source_of(query: &BucketedQuery, catalog: &StatementCatalog) -> Result<(Joined, Arc<Table>), SqlError> {
     let mut sources = Vec::new();
@@ -227,16 +225,23 @@ fn constant_arguments(
 ) -> Result<Vec<ScalarValue>, SqlError> {
     let variable = || SqlError::unsupported("only immutable expressions allowed in time bucket function");
     let query = parse_query_text(&format!("SELECT {call} FROM {} {}", path(source), quote_identifier(&joined.alias)))?;
-    let plan = planning.analyze(planning.query(&query, &[]).map_err(|_| variable())?)?;
-    let Some(Expr::ScalarFunction(mut call)) = plan.expressions().pop().map(|expr| expr.unalias_nested().data) else {
-        return Err(variable());
-    };
+    let plan = planning.query(&query).map_err(|_| variable())?.plan;
+    let Some(mut call) = first_call(&plan) else { return Err(variable()) };
     call.args.remove(1);
     let value = |argument: Expr| match argument.any_column_refs() {
         true => Err(variable()),
-        false => planning.simplify(argument)?.as_literal().cloned().ok_or_else(variable),
+        false => planning.folded(argument)?.ok_or_else(variable),
     };
     call.args.into_iter().map(value).collect()
+}
+
+/// The call that computes a plan's first column.
+fn first_call(plan: &LogicalPlan) -> Option<ScalarFunction> {
+    match plan.expressions().into_iter().next()?.unalias_nested().data {
+        Expr::ScalarFunction(call) => Some(call),
+        Expr::Column(_) => first_call(plan.inputs().first()?),
+        _ => None,
+    }
 }
 
 fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<Bucketing, SqlError> {

@@ -11,14 +11,15 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_client::cluster::transaction::StatementStamp;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::continuous::Aggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::insert::assigned;
 use crate::dml::update_delete::{hashes_of_rows, whole_rows};
 use crate::session::Session;
 use crate::stream::start;
@@ -85,9 +86,9 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
         let plan = {
-            let (planning, all) = (self.planning(catalog), Vec::from_iter(0..table.schema.columns.len()));
-            let plan = planning.query(parse_query_text(query)?.as_ref(), &[])?;
-            planning.optimize(planning.analyze(assigned(plan, table, &all, &planning.environment().format)?)?)?
+            let (planning, all) = (self.planning(catalog), Vec::from_iter(&table.schema.columns));
+            planning
+                .optimize(planning.assigned(parse_query_text(query)?.as_ref(), Assignment::to(Clause::Select, &all))?)?
         };
         let (rows, table) = (start(self.physical(&plan, cancel).await?, &self.gateway, cancel)?, Arc::clone(table));
         Ok(rows.map(move |batch| batch.and_then(|of| whole_rows(&table, of.columns().to_vec(), of.num_rows()))).boxed())

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use datafusion::logical_expr::lit;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::split::date_time;
@@ -13,6 +12,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::continuous::{Aggregate, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::refresh_of_job;
+use meridian_planner_catalog::timescale::catalog_functions::time_bound;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::statements::continuous::Refresh;
 use meridian_proto::command::Command;
@@ -63,8 +63,8 @@ impl Session {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid continuous aggregate"));
         }
         let aggregate = catalog.owned_aggregate(&view.to_string())?;
-        let (planning, time) = (self.planning(catalog), &time_column(&aggregate.materialization)?.sql_type);
-        let [start, end] = bounds.map(|bound| planning.time_bound(lit(bound.clone()), time));
+        let (environment, time) = (self.environment(), &time_column(&aggregate.materialization)?.sql_type);
+        let [start, end] = bounds.map(|bound| time_bound(bound, time, catalog, &environment));
         let asked = TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
         if asked.start >= asked.end {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid refresh window")

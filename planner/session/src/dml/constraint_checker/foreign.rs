@@ -409,7 +409,7 @@ impl ConstraintChecker {
             .filter(|position| action != ReferenceAction::SetDefault || !reference.positions.contains(position))
             .collect();
         let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
-        let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning, &self.gateway.base)?;
+        let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning)?;
         let mut columns = pointing.columns().to_vec();
         let hashes = reference.hashes_of_pointing(pointing)?;
         for (part, (position, referred)) in reference.positions.iter().zip(&reference.referred).enumerate() {

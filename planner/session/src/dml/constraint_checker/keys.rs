@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
-use datafusion::execution::SessionState;
 use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
@@ -66,8 +65,8 @@ struct Holders {
 
 impl Watch {
     /// Starts to watch a table's keys; `None` if it has none.
-    pub(crate) fn new(table: &Table, planning: &Planning, state: &SessionState) -> Result<Option<Self>, SqlError> {
-        let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning, state));
+    pub(crate) fn new(table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
+        let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         Ok((!keys.is_empty()).then(|| Self { seen: vec![Hashes::default(); keys.len()], keys }))
     }
@@ -156,11 +155,7 @@ impl Watch {
 
 impl ConstraintChecker {
     pub(crate) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
-        Watch::new(
-            table,
-            &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog),
-            &self.gateway.base,
-        )
+        Watch::new(table, &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog))
     }
 
     /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
-use datafusion::execution::SessionState;
-use datafusion::logical_expr::ExprSchemable;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::key_hashes;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNIQUE_VIOLATION};
+use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use crate::dml::copy_condition::loose_columns;
 use crate::dml::rows::check_immutable;
@@ -43,26 +42,16 @@ struct Part {
 }
 
 impl UniqueKey {
-    pub fn try_new(
-        table: &Table,
-        constraint: &Constraint,
-        key: &Key,
-        planning: &Planning,
-        state: &SessionState,
-    ) -> Result<Self, SqlError> {
+    pub fn try_new(table: &Table, constraint: &Constraint, key: &Key, planning: &Planning) -> Result<Self, SqlError> {
         let positions: Vec<usize> = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect();
-        let compiled = |text: &String| Part::of_expression(table, text, planning, state);
+        let compiled = |text: &String| Part::of_expression(table, text, Clause::IndexExpression, planning);
         let parts = match key.parts.as_slice() {
             [] => positions.iter().map(|position| Part::of_column(table, *position)).collect(),
             texts => texts.iter().map(compiled).collect::<Result<_, _>>()?,
         };
-        let condition = key.condition.as_ref().map(compiled).transpose()?;
-        if let Some(Part { sql_type, .. }) = condition.as_ref().filter(|of| of.sql_type != SqlType::Bool) {
-            return Err(SqlError::new(
-                DATATYPE_MISMATCH,
-                format!("argument of WHERE must be type boolean, not type {sql_type}"),
-            ));
-        }
+        let condition =
+            key.condition.as_ref().map(|text| Part::of_expression(table, text, Clause::IndexPredicate, planning));
+        let condition = condition.transpose()?;
         Ok(Self {
             name: constraint.name.clone(),
             nulls_equal: key.nulls_equal,
@@ -116,15 +105,15 @@ impl Part {
         }
     }
 
-    fn of_expression(table: &Table, text: &str, planning: &Planning, state: &SessionState) -> Result<Self, SqlError> {
+    fn of_expression(table: &Table, text: &str, clause: Clause, planning: &Planning) -> Result<Self, SqlError> {
         let (columns, _) = loose_columns(table)?;
-        let value = planning.value(&parse_expression(text)?, &columns, |expr| {
-            check_immutable(&expr, "functions in index expression must be marked IMMUTABLE").map(|()| expr)
-        })?;
-        let sql_type = SqlType::of_field(&value.to_field(columns.as_ref())?.1)
-            .ok_or_else(|| SqlError::unsupported(format!("keys over the expression {text} are not supported")))?;
-        let value = state.create_physical_expr(planning.simplify_over(value, Arc::clone(&columns))?, &columns)?;
-        Ok(Self { text: text.to_owned(), sql_type, value })
+        let value = planning.value(&parse_expression(text)?, &columns, Assignment::to(clause, &[]))?;
+        check_immutable(&value.expr, "functions in index expression must be marked IMMUTABLE")?;
+        Ok(Self {
+            text: text.to_owned(),
+            sql_type: value.column.sql_type,
+            value: planning.compile(value.expr, &columns)?,
+        })
     }
 }
 

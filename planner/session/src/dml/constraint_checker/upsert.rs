@@ -6,19 +6,20 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBat
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 use datafusion::common::{DFSchema, TableReference};
-use datafusion::logical_expr::{EmptyRelation, Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::{Planning, bind, check_row_condition};
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_syntax::statement::{ConflictTarget, ConflictUpdate, OnConflict};
 use meridian_planner_syntax::statements::conflict::{EXISTING, OFFERED};
 use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
-use meridian_planner_syntax::statements::update_delete::{ROW_NUMBER, parameter_number};
+use meridian_planner_syntax::statements::update_delete::ROW_NUMBER;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
@@ -26,12 +27,10 @@ use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, 
 
 use super::ConstraintChecker;
 use crate::ddl::constraints::keys_of;
-use crate::dispatch::learn_all;
-use crate::dml::insert::learn;
 use crate::dml::returning::relation_of;
-use crate::dml::rows::{RowMaker, assign, check_updatable, positions, read_by};
+use crate::dml::rows::{RowMaker, check_updatable, columns_at, positions};
 use crate::dml::update_delete::valued;
-use crate::query::{analyse, check_parameters, types_of};
+use crate::query::{learn_of, types_of};
 use crate::session::Session;
 use crate::stream::{cancellable, start};
 
@@ -85,31 +84,23 @@ impl Upsert {
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, update: None }) };
         check_updatable(table, &update.values)?;
         let (given, update) = (changed_positions(update, table)?, update.resolved(table, &conflict.shown)?);
-        let (planning, state) = (session.planning(catalog), &session.gateway.base);
-        let values =
-            if update.has_query() {
-                // Errors of the query must not wait for the first conflict.
-                learn_types(conflict, table, session, catalog, &mut types_of(parameters))?;
-                NewValues::Queried(Box::new(Queried {
-                    query: update.query(&conflict.shown)?,
-                    catalog: catalog.clone(),
-                    parameters: parameters.to_vec(),
-                }))
-            } else {
-                let (columns, schema) = columns(table, &conflict.shown)?;
-                let plan = plan_of(&update, table, &given, &columns, &planning, &types_of(parameters))?;
-                let mut values = Vec::new();
-                for expr in planning.analyze(bind(plan, parameters)?)?.expressions() {
-                    check_row_condition(&expr, "ON CONFLICT clause")?;
-                    values.push(state.create_physical_expr(
-                        planning.simplify_over(expr.unalias(), Arc::clone(&columns))?,
-                        &columns,
-                    )?);
-                }
-                let condition = values.pop_if(|_| update.condition.is_some());
-                NewValues::Compiled(Compiled { values, condition, schema })
-            };
-        let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &planning, state)?;
+        let planning = session.planning(catalog).with_parameters(parameters);
+        let values = if update.has_query() {
+            // Errors of the query must not wait for the first conflict.
+            learn_types(conflict, table, session, catalog, &mut types_of(parameters))?;
+            NewValues::Queried(Box::new(Queried {
+                query: update.query(&conflict.shown)?,
+                catalog: catalog.clone(),
+                parameters: parameters.to_vec(),
+            }))
+        } else {
+            let (columns, schema) = columns(table, &conflict.shown)?;
+            let values = values_of(&update, table, &given, &columns, &planning)?.into_iter();
+            let mut values = values.map(|value| planning.compile(value, &columns)).collect::<Result<Vec<_>, _>>()?;
+            let condition = values.pop_if(|_| update.condition.is_some());
+            NewValues::Compiled(Compiled { values, condition, schema })
+        };
+        let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &planning)?;
         Ok(Self { arbiters, update: Some(Update { given, values, has_condition: update.condition.is_some(), maker }) })
     }
 
@@ -175,10 +166,7 @@ impl Queried {
         let plan = {
             let planning =
                 Planning::new(base, Arc::clone(&checker.environment), &catalog).with_parameters(&self.parameters);
-            let plan = planning.query(&self.query, &types_of(&self.parameters))?;
-            check_parameters(&plan, &self.parameters)?;
-            let plan = valued(bind(plan, &self.parameters)?, &update.maker.table, 1, &update.given, &planning)?;
-            planning.optimize(planning.analyze(plan)?)?
+            planning.optimize(valued(&planning, &self.query, &update.maker.table, 1, &update.given)?)?
         };
         let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, base)).await?;
         let schema = plan.schema();
@@ -221,26 +209,15 @@ pub(crate) fn learn_types(
 ) -> Result<(), SqlError> {
     let Some(update) = &conflict.update else { return Ok(()) };
     let (given, update) = (changed_positions(update, table)?, update.resolved(table, &conflict.shown)?);
+    let none = RecordBatch::new_empty(table.schema.arrow());
+    let catalog = with_pairs(catalog, &none, &none)?;
+    let planning = session.planning(&catalog).with_types(known);
     if update.has_query() {
-        for ((_, value), position) in update.values.iter().zip(&given) {
-            if let Some(number) = parameter_number(value) {
-                learn(known, number, &table.schema.columns[*position].sql_type);
-            }
-        }
-        let none = RecordBatch::new_empty(table.schema.arrow());
-        let (found, _) =
-            analyse(&session.planning(&with_pairs(catalog, &none, &none)?), &update.query(&conflict.shown)?, known)?;
-        learn_all(known, found);
-        return Ok(());
+        valued(&planning, &update.query(&conflict.shown)?, table, 1, &given)?;
+    } else {
+        values_of(&update, table, &given, &columns(table, &conflict.shown)?.0, &planning)?;
     }
-    let (columns, _) = columns(table, &conflict.shown)?;
-    let plan = plan_of(&update, table, &given, &columns, &session.planning(catalog), known)?;
-    for (name, field) in plan.get_parameter_fields()? {
-        let number = name.strip_prefix('$').and_then(|digits| digits.parse().ok()).filter(|number| *number > 0);
-        if let (Some(number), Some(sql_type)) = (number, field.and_then(|field| SqlType::of_field(&field))) {
-            learn(known, number, &sql_type);
-        }
-    }
+    learn_of(&planning, known);
     Ok(())
 }
 
@@ -301,39 +278,22 @@ fn columns(table: &Table, shown: &str) -> Result<(Arc<DFSchema>, SchemaRef), Sql
     Ok((Arc::new(old.join(&offered)?), Arc::new(Schema::new(fields))))
 }
 
-/// Plans the values and the condition as one projection, in this order.
-fn plan_of(
+/// Plans the values and the condition, in this order.
+fn values_of(
     update: &ConflictUpdate,
     table: &Table,
     given: &[usize],
-    columns: &Arc<DFSchema>,
+    columns: &DFSchema,
     planning: &Planning,
-    types: &[Option<SqlType>],
-) -> Result<LogicalPlan, SqlError> {
-    let mut exprs: Vec<Expr> = Vec::new();
-    for ((_, value), position) in update.values.iter().zip(given) {
-        let column = &table.schema.columns[*position];
-        let expr = typed_parameter(planning.expression(value, columns, types)?, &column.sql_type);
-        let format = &planning.environment().format;
-        exprs.push(assign(read_by(expr, column), columns, &column.name, &column.sql_type, format)?);
+) -> Result<Vec<Expr>, SqlError> {
+    let mut exprs = Vec::new();
+    for ((_, value), column) in update.values.iter().zip(columns_at(table, given)) {
+        exprs.push(planning.value(value, columns, Assignment::to(Clause::Update, &[column]))?.expr);
     }
     if let Some(condition) = &update.condition {
-        exprs.push(planning.expression(condition, columns, types)?);
+        exprs.push(planning.value(condition, columns, Assignment::to(Clause::ConflictCondition, &[]))?.expr);
     }
-    let rows = EmptyRelation { produce_one_row: false, schema: Arc::clone(columns) };
-    let named = exprs.into_iter().enumerate().map(|(index, expr)| expr.alias(format!("c{index}")));
-    Ok(LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(rows)).project(named)?.build()?)
-}
-
-/// Gives a parameter that is a column's whole new value the column's type.
-fn typed_parameter(expr: Expr, sql_type: &SqlType) -> Expr {
-    match expr {
-        Expr::Placeholder(mut placeholder) if placeholder.field.is_none() => {
-            placeholder.field = Some(Arc::new(sql_type.field(&placeholder.id, true)));
-            Expr::Placeholder(placeholder)
-        }
-        expr => expr,
-    }
+    Ok(exprs)
 }
 
 pub(super) fn twice() -> SqlError {

@@ -9,7 +9,6 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::physical_expr::expressions::lit;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use meridian_fragment::{FIT_NUMERIC, TreeWalk};
-use meridian_planner_logical::functions::coalesce::coalesce;
 use meridian_planner_logical::functions::convert::Convert;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
@@ -25,8 +24,6 @@ pub(crate) fn shippable(expr: Expression, schema: &Schema) -> Result<Expression>
 
 fn replacement(call: &ScalarFunctionExpr, schema: &Schema) -> Option<Expression> {
     let (function, arguments) = match call.return_type() {
-        // Constraints do not pass the optimizer, which would have made this a CASE.
-        _ if *call.fun() == coalesce() => (datafusion::functions::core::coalesce(), call.args().to_vec()),
         &DataType::Decimal128(precision, scale) if (precision, scale) != NUMERIC_UNLIMITED => {
             let value = converted(converted(call)?.downcast_ref()?)?;
             (Arc::clone(&FIT_NUMERIC), vec![Arc::clone(value), lit(ScalarValue::Decimal128(None, precision, scale))])

@@ -12,8 +12,8 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{NodeId, TableId};
 
-use crate::timescale::catalog_functions::{Answer, Call, nothing};
-use crate::virtual_table::{Row, text};
+use crate::timescale::catalog_functions::{Answer, Call, nothing, record};
+use crate::virtual_table::text;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attachment {
@@ -30,7 +30,7 @@ pub(super) async fn set_replication_factor(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-pub(super) async fn attach(mut call: Call) -> Result<Row, SqlError> {
+pub(super) async fn attach(mut call: Call) -> Answer {
     let (node, table, if_not_attached) = (call.node()?, call.placed_table()?.ok_or_else(no_table)?, call.is_set()?);
     if call.attachment(&table, node.id) == Attachment::Detached {
         call.alter_tables(vec![table.id], TableChange::Attach(node.id), false).await?;
@@ -39,7 +39,7 @@ pub(super) async fn attach(mut call: Call) -> Result<Row, SqlError> {
         call.skip_if(if_not_attached, DATA_NODE_ALREADY_ATTACHED, message)?;
     }
     let id = table.hypertable().map(|hypertable| hypertable.id.cast_signed());
-    Ok(vec![id.into(), id.into(), text(&node.name)])
+    record(&[id.into(), id.into(), text(&node.name)])
 }
 
 pub(super) async fn detach(mut call: Call) -> Answer {

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, RecursiveQ
 use meridian_fragment::TreeWalk;
 
 use super::{Domain, Pushed, columns_of, named};
-use crate::types::recursion::same_fields;
+use crate::functions::typed::same_fields;
 
 /// The work table of a recursive query whose rows have keys.
 #[derive(Clone, Debug)]

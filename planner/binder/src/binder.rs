@@ -1,0 +1,140 @@
+//! The binder's entry points, and its state while it walks a statement.
+
+mod clause;
+mod errors;
+mod scope;
+mod coerce;
+mod literals;
+mod type_names;
+mod names;
+mod operators;
+mod conditions;
+mod choices;
+mod containers;
+mod subqueries;
+mod calls;
+mod keyword_calls;
+mod aggregates;
+mod windows;
+mod expressions;
+mod functions_in_from;
+mod from;
+mod joins;
+mod groups;
+mod ordering;
+mod select;
+mod set_operations;
+mod ctes;
+mod queries;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_pgtypes::Format;
+
+pub use self::clause::Clause;
+use self::scope::Level;
+use crate::Result;
+use crate::catalog::Catalog;
+use crate::tree::{Query, Source};
+use crate::types::{Field, Type};
+
+/// A parameter such as `$1`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Parameter {
+    /// Its first use that needs a type decides it.
+    Open,
+    Typed(Type),
+    /// A text counts as a quoted literal, since all types that are held as texts arrive as one.
+    Value(ScalarValue),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Parameters {
+    pub all: Vec<Parameter>,
+    /// Whether the statement may use further ones, as while it is described.
+    pub may_grow: bool,
+}
+
+/// The use of a query's columns.
+#[derive(Clone, Copy)]
+pub struct Purpose<'a> {
+    /// The clause that the select list stands for.
+    pub clause: Clause,
+    /// The columns to which the query's last values are assigned, from the position `first` on.
+    pub columns: &'a [Field],
+    pub first: usize,
+}
+
+impl Default for Purpose<'_> {
+    fn default() -> Self {
+        Self { clause: Clause::Select, columns: &[], first: 0 }
+    }
+}
+
+/// Rows that a caller supplies, such as `excluded`.
+#[derive(Clone, Debug)]
+pub struct Given {
+    pub name: String,
+    pub columns: Vec<Field>,
+}
+
+pub struct Binder<'a> {
+    catalog: &'a dyn Catalog,
+    format: &'a Format,
+    parameters: &'a mut Parameters,
+    /// The queries around the expression at hand, the innermost last.
+    levels: Vec<Level>,
+    /// The views of the statement by schema and name; `None` while one is being bound.
+    views: Views,
+    /// Whether `$1` is an argument of a function in SQL.
+    is_in_function: bool,
+    nesting: Nesting,
+}
+
+type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
+
+/// How many forms of each kind surround the expression at hand.
+#[derive(Default)]
+struct Nesting {
+    subqueries: usize,
+    betweens: usize,
+}
+
+impl<'a> Binder<'a> {
+    pub fn new(catalog: &'a dyn Catalog, format: &'a Format, parameters: &'a mut Parameters) -> Self {
+        let (levels, views) = (Vec::new(), Views::new());
+        Self { catalog, format, parameters, levels, views, is_in_function: false, nesting: Nesting::default() }
+    }
+
+    pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
+        let bound = self.open_query(query, purpose.clause)?;
+        self.assigned(bound, purpose)
+    }
+
+    /// Binds expressions over given rows, as the targets of a query that reads those rows.
+    pub fn bind_values(mut self, values: &[&ast::Expr], rows: &[Given], purpose: Purpose<'_>) -> Result<Query> {
+        let query = self.in_level(|binder| {
+            for Given { name, columns } in rows {
+                binder.add_relation(name.clone(), None, columns.clone(), Source::Given)?;
+            }
+            binder.level().clause = purpose.clause;
+            for value in values {
+                let mut target = binder.expr(value)?;
+                if purpose.clause.is_condition() {
+                    target = binder.boolean(target, purpose.clause.keyword())?;
+                }
+                binder.add_target(meridian_planner_syntax::output_names::column_name(value), target);
+            }
+            Ok(())
+        })?;
+        self.assigned(query, purpose)
+    }
+
+    /// The type and typmod that a cast or a column names.
+    pub fn bind_type(self, name: &ast::DataType) -> Result<Field> {
+        self.type_name(name)
+    }
+}

@@ -1,0 +1,230 @@
+//! Calls with the clauses of aggregates. An aggregate belongs to the innermost query whose columns it reads.
+
+use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{GROUPING_ERROR, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::{foreign_syntax, syntax};
+use super::scope::Within;
+use crate::Result;
+use crate::overloads::Arguments;
+use crate::registry::{self, Kind, Volatility};
+use crate::tree::{Aggregate, Call, Expr, Node, Order};
+use crate::types::Type;
+
+/// The clauses within the parentheses of a call.
+#[derive(Default)]
+struct Clauses<'a> {
+    arguments: &'a [ast::FunctionArg],
+    is_star: bool,
+    is_distinct: bool,
+    ignores_nulls: bool,
+    order: &'a [ast::OrderByExpr],
+}
+
+impl Binder<'_> {
+    pub(super) fn function(&mut self, written: &ast::Function) -> Result<Expr> {
+        if let Some(value) = self.keyword_call(written)? {
+            return Ok(value);
+        }
+        let (value, aggregate) = self.with_clauses(written)?;
+        match (aggregate, &written.over) {
+            (None, _) => self.plain_call(value),
+            (Some(function), Some(over)) => self.window(function, over, value),
+            (Some(aggregate), None) => match level_of(&aggregate) {
+                0 => self.add_aggregate(aggregate, value),
+                up => self.outer_aggregate(written, up),
+            },
+        }
+    }
+
+    /// Binds a call. For an aggregate or a window function the expression only has the result's type.
+    fn with_clauses(&mut self, written: &ast::Function) -> Result<(Expr, Option<Aggregate>)> {
+        let clauses = clauses_of(written)?;
+        let name = meridian_planner_syntax::calls::function_name(&written.name).unwrap_or_default();
+        let overloads = registry::find(&name);
+        let outer = self.level().within;
+        if written.over.is_some() {
+            self.level().within = Some(Within::Window);
+        } else if !overloads.is_empty() && overloads.iter().all(|function| function.kind != Kind::Scalar) {
+            self.level().within = Some(Within::Aggregate);
+        }
+        let parts = self.parts_of(written, &clauses);
+        self.level().within = outer;
+        let (arguments, mut order) = parts?;
+        let value = self.call(&written.name, arguments)?;
+        let Node::Call(call) = &value.node else { return Ok((value, None)) };
+        check_clauses(written, &clauses, call)?;
+        if matches!(call.function.kind, Kind::Scalar | Kind::Procedure) {
+            return Ok((value, None));
+        }
+        if let (Kind::OrderedSet, Some(sorted), Some(converted)) =
+            (call.function.kind, order.last_mut(), call.arguments.last())
+        {
+            sorted.by = converted.clone();
+        }
+        if clauses.is_distinct {
+            order_by_arguments(&mut order, call)?;
+        }
+        let filter = written.filter.as_ref().map(|filter| self.condition(filter, Clause::Filter)).transpose()?;
+        let (is_distinct, ignores_nulls) = (clauses.is_distinct, clauses.ignores_nulls);
+        let aggregate =
+            Aggregate { call: call.clone(), result: value.of.clone(), is_distinct, ignores_nulls, filter, order };
+        Ok((value, Some(aggregate)))
+    }
+
+    /// The arguments and the order. The values of WITHIN GROUP are also the last arguments.
+    fn parts_of(&mut self, written: &ast::Function, clauses: &Clauses<'_>) -> Result<(Arguments, Vec<Order<Expr>>)> {
+        let mut arguments = self.arguments(clauses.arguments)?;
+        let order = self.orders(if written.within_group.is_empty() { clauses.order } else { &written.within_group })?;
+        if !written.within_group.is_empty() && registry_has_ordered_set(&written.name) {
+            arguments.values.extend(order.iter().map(|sorted| sorted.by.clone()));
+        }
+        Ok((arguments, order))
+    }
+
+    fn add_aggregate(&mut self, aggregate: Aggregate, value: Expr) -> Result<Expr> {
+        let level = self.level();
+        if !level.clause.allows_aggregates() {
+            let message = format!("aggregate functions are not allowed in {}", level.clause.name());
+            return Err(SqlError::new(GROUPING_ERROR, message));
+        }
+        for argument in aggregate.expressions() {
+            let mut refused = None;
+            argument.any(&mut |part, depth| {
+                refused = match part.node {
+                    Node::Aggregate { up, .. } if up == depth => Some("aggregate function calls cannot be nested"),
+                    Node::Window(_) if depth == 0 => {
+                        Some("aggregate function calls cannot contain window function calls")
+                    }
+                    _ => None,
+                };
+                refused.is_some()
+            });
+            if let Some(message) = refused {
+                return Err(SqlError::new(GROUPING_ERROR, message).at(argument.place));
+            }
+        }
+        let (all, is_volatile) =
+            (&mut level.query.aggregates, aggregate.expressions().any(|of| of.volatility() >= Volatility::Volatile));
+        let index = all.iter().position(|known| !is_volatile && *known == aggregate).unwrap_or(all.len());
+        all.extend((index == all.len()).then_some(aggregate));
+        Ok(Expr { node: Node::Aggregate { up: 0, index }, ..value })
+    }
+
+    /// Binds an aggregate again, in the query `up` levels above.
+    fn outer_aggregate(&mut self, written: &ast::Function, up: usize) -> Result<Expr> {
+        let inner = self.levels.split_off(self.levels.len() - up);
+        let value = self.function(written);
+        self.levels.extend(inner);
+        let mut value = value?;
+        if let Node::Aggregate { up: level, .. } = &mut value.node {
+            *level += up;
+        }
+        Ok(value)
+    }
+
+    pub(super) fn grouping(&mut self, arguments: &[&ast::Expr]) -> Result<Expr> {
+        let clause = self.level().clause;
+        if !clause.allows_aggregates() {
+            return Err(SqlError::new(
+                GROUPING_ERROR,
+                format!("grouping operations are not allowed in {}", clause.name()),
+            ));
+        }
+        let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key))).collect::<Result<_>>()?;
+        Ok(Expr::new(Node::Grouping(keys), Type::Int4))
+    }
+}
+
+fn registry_has_ordered_set(name: &ast::ObjectName) -> bool {
+    let name = meridian_planner_syntax::calls::function_name(name).unwrap_or_default();
+    registry::find(&name).iter().any(|function| function.kind == Kind::OrderedSet)
+}
+
+/// The levels up to the innermost query whose columns an aggregate reads; 0 if it reads none.
+fn level_of(aggregate: &Aggregate) -> usize {
+    let mut least = None;
+    for argument in aggregate.expressions() {
+        argument.any(&mut |part, depth| {
+            let up = part.level().and_then(|up| up.checked_sub(depth));
+            least = least.into_iter().chain(up).min();
+            least == Some(0)
+        });
+    }
+    least.unwrap_or(0)
+}
+
+fn clauses_of(written: &ast::Function) -> Result<Clauses<'_>> {
+    let ignores_nulls = written.null_treatment == Some(ast::NullTreatment::IgnoreNulls);
+    let mut clauses = Clauses { ignores_nulls, ..Clauses::default() };
+    let list = match &written.args {
+        FunctionArguments::None => return Ok(clauses),
+        FunctionArguments::Subquery(_) => return Err(syntax("syntax error at or near \"SELECT\"")),
+        FunctionArguments::List(list) => list,
+    };
+    clauses.is_star = matches!(list.args.as_slice(), [ast::FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]);
+    clauses.arguments = if clauses.is_star { &[] } else { &list.args };
+    clauses.is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
+    for clause in &list.clauses {
+        match clause {
+            FunctionArgumentClause::OrderBy(order) => clauses.order = order,
+            FunctionArgumentClause::IgnoreOrRespectNulls(treatment) => {
+                clauses.ignores_nulls = *treatment == ast::NullTreatment::IgnoreNulls;
+            }
+            other => return Err(foreign_syntax(other)),
+        }
+    }
+    Ok(clauses)
+}
+
+fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Call) -> Result<()> {
+    let (name, is_within_group) = (&call.function.name, !written.within_group.is_empty());
+    let message = match call.function.kind {
+        Kind::Scalar | Kind::Procedure => {
+            let star = format!("{name}(*)");
+            let given = [
+                (clauses.is_star, star.as_str()),
+                (clauses.is_distinct, "DISTINCT"),
+                (is_within_group, "WITHIN GROUP"),
+                (!clauses.order.is_empty(), "ORDER BY"),
+                (written.filter.is_some(), "FILTER"),
+            ];
+            match given.iter().find(|(is_given, _)| *is_given) {
+                Some((_, clause)) => format!("{clause} specified, but {name} is not an aggregate function"),
+                None if written.over.is_none() => return Ok(()),
+                None => format!("OVER specified, but {name} is not a window function nor an aggregate function"),
+            }
+        }
+        Kind::Window if is_within_group => format!("window function {name} cannot have WITHIN GROUP"),
+        // DataFusion's `first_value` and `last_value` are aggregates, too.
+        Kind::Window if written.over.is_none() && !clauses.order.is_empty() => return Ok(()),
+        Kind::Window if written.over.is_none() => format!("window function {name} requires an OVER clause"),
+        Kind::OrderedSet if !is_within_group && !call.function.is_extension => {
+            format!("WITHIN GROUP is required for ordered-set aggregate {name}")
+        }
+        Kind::OrderedSet if is_within_group && written.over.is_some() => {
+            return Err(SqlError::unsupported(format!("OVER is not supported for ordered-set aggregate {name}")));
+        }
+        Kind::Aggregate if is_within_group => {
+            format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP")
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(WRONG_OBJECT_TYPE, message))
+}
+
+/// With DISTINCT, each sort key must be an argument, which it then is with the argument's cast.
+fn order_by_arguments(order: &mut [Order<Expr>], call: &Call) -> Result<()> {
+    for sorted in order {
+        let is_it = |argument: &&Expr| {
+            **argument == sorted.by || matches!(&argument.node, Node::Cast(inner, _) if **inner == sorted.by)
+        };
+        let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+        let missing = || SqlError::new(INVALID_COLUMN_REFERENCE, message).at(sorted.by.place);
+        sorted.by = call.arguments.iter().find(is_it).ok_or_else(missing)?.clone();
+    }
+    Ok(())
+}

@@ -1,0 +1,319 @@
+//! Calls of functions: finds the overload, converts the arguments, and notes the calls that return sets.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::is_missing;
+use meridian_planner_syntax::calls::{function_name, no_such_function};
+use meridian_planner_syntax::name::{Name, identifier, object_name};
+use meridian_planner_syntax::output_names::HIDDEN;
+use meridian_planner_syntax::spellings::VARIADIC;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
+
+use super::errors::{foreign_syntax, syntax};
+use super::literals::{literal, null};
+use super::scope::Within;
+use super::{Binder, Parameters};
+use crate::Result;
+use crate::casts::Context;
+use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
+use crate::registry::{self, Absent, Function, Implementation, Pattern, Volatility};
+use crate::tree::{Call, Expr, Node, Query, Source};
+use crate::types::{Field, Type};
+
+impl Binder<'_> {
+    pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<Arguments> {
+        let mut arguments = Arguments::default();
+        for argument in written {
+            let (name, value) = match named(argument) {
+                (name, Ok(value)) => (name, self.expr(value)?),
+                (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => {
+                    (name, self.item_named(table).map(|found| self.whole_row(found))?)
+                }
+                _ => return Err(syntax("syntax error at or near \"*\"")),
+            };
+            match name {
+                Some(name) if name == VARIADIC => arguments.is_spread = true,
+                Some(name) if arguments.names.contains(&name) => {
+                    return Err(syntax(format!("argument name \"{name}\" used more than once")).at(value.place));
+                }
+                Some(name) => arguments.names.push(name),
+                None if arguments.names.is_empty() => {}
+                None => return Err(syntax("positional argument cannot follow named argument").at(value.place)),
+            }
+            arguments.values.push(value);
+        }
+        Ok(arguments)
+    }
+
+    /// A call of a built-in function that the grammar has a form of its own for.
+    pub(super) fn built_in(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr> {
+        let name = Name { schema: Some("pg_catalog".to_owned()), name: name.to_owned() };
+        self.resolve(&name, true, Arguments { values, ..Arguments::default() })
+    }
+
+    pub(super) fn call(&mut self, name: &ast::ObjectName, arguments: Arguments) -> Result<Expr> {
+        self.resolve(&object_name(name)?, function_name(name).is_some(), arguments)
+    }
+
+    /// Built-in functions come first, so that nobody's routine can take their place in the statements of others.
+    fn resolve(&mut self, name: &Name, may_be_built_in: bool, arguments: Arguments) -> Result<Expr> {
+        if let Some(procedure) = name.name.strip_prefix(HIDDEN) {
+            return self.procedure(procedure, arguments);
+        }
+        let all = if may_be_built_in { registry::find(&name.name) } else { &[] };
+        let built_in = choose(all, &arguments, Casts::Strict);
+        let is_own = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+        let routines = match built_in {
+            Choice::One(..) if is_own => Vec::new(),
+            _ => self.catalog.routines(name)?,
+        };
+        let mut is_ambiguous = false;
+        let lenient = [all, routines.as_slice()].into_iter().map(|of| choose(of, &arguments, Casts::Lenient));
+        for choice in [choose(&routines, &arguments, Casts::Strict), built_in].into_iter().chain(lenient) {
+            match choice {
+                Choice::One(candidate, mut instance) => {
+                    if candidate.function.result == Pattern::Derived && !candidate.function.returns_set {
+                        let Some(result) = self.derived(candidate.function, &arguments.values) else { break };
+                        instance.result = result;
+                    }
+                    return self.apply(&candidate, instance, arguments);
+                }
+                Choice::Several => {
+                    is_ambiguous = true;
+                    break;
+                }
+                Choice::None => {}
+            }
+        }
+        if let Some((candidate, instance)) = self.by_kernel(all, &arguments).filter(|_| !is_ambiguous) {
+            return self.apply(&candidate, instance, arguments);
+        }
+        if may_be_built_in
+            && matches!(choose(registry::procedures(&name.name), &arguments, Casts::Lenient), Choice::One(..))
+        {
+            let types: Vec<String> = arguments.values.iter().map(|value| value.of.to_string()).collect();
+            let message = format!("{}({}) is a procedure", name.name, types.join(", "));
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a procedure, use CALL."));
+        }
+        if let Some(cast) = self.cast_by_call(name, &arguments)? {
+            return Ok(cast);
+        }
+        Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
+    }
+
+    /// The built-in procedure of a CALL.
+    fn procedure(&mut self, name: &str, arguments: Arguments) -> Result<Expr> {
+        let all = registry::procedures(name);
+        let Choice::One(candidate, instance) = choose(all, &arguments, Casts::Lenient) else {
+            let mut error = no_function(&Name { schema: None, name: name.to_owned() }, &arguments, false, false);
+            error.message = error.message.replacen("function", "procedure", 1);
+            error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
+            return Err(error);
+        };
+        self.apply(&candidate, instance, arguments)
+    }
+
+    fn derived(&self, function: &Function, values: &[Expr]) -> Option<Type> {
+        let Implementation::Kernel(kernel) = function.implementation else { return None };
+        self.catalog.derive(kernel, function.kind, values)
+    }
+
+    /// Released versions let each kernel convert its arguments, so such calls still work. Kernels cannot tell the types
+    /// apart that are held as texts.
+    fn by_kernel<'f>(&self, all: &'f [Arc<Function>], arguments: &Arguments) -> Option<(Candidate<'f>, Instance)> {
+        let takes_json =
+            |function: &Function| function.parameters.iter().any(|of| of.of == Pattern::Exact(Type::Jsonb));
+        all.iter().filter(|function| function.result != Pattern::Derived).find_map(|function| {
+            let candidate = Candidate::new(function, arguments)?;
+            let result = match (&function.implementation, &function.result) {
+                (Implementation::Kernel(_) | Implementation::Textual(_), Pattern::Exact(result))
+                    if function.volatility == Volatility::Effects =>
+                {
+                    result.clone()
+                }
+                _ if takes_json(function) || function.returns_set || !arguments.names.is_empty() => return None,
+                _ => self.derived(function, &arguments.values)?,
+            };
+            let given = arguments.values.iter().map(|value| value.of.clone());
+            Some((candidate, Instance { arguments: given.collect(), result }))
+        })
+    }
+
+    /// `float8(x)` is `x::float8`.
+    fn cast_by_call(&mut self, name: &Name, arguments: &Arguments) -> Result<Option<Expr>> {
+        let ([value], []) = (arguments.values.as_slice(), arguments.names.as_slice()) else { return Ok(None) };
+        let parts = name.schema.iter().chain([&name.name]).map(|part| ast::Ident::new(part.as_str()));
+        let to = self.type_name(&ast::DataType::Custom(parts.collect::<Vec<_>>().into(), Vec::new())).ok();
+        let to = to.filter(|to| {
+            !matches!(to.of, Type::Record(_)) && crate::casts::is_allowed(&value.of, &to.of, Context::Explicit)
+        });
+        to.map(|to| self.cast(value.clone(), &to)).transpose()
+    }
+
+    /// Builds the call of a chosen overload.
+    pub(super) fn apply(&mut self, candidate: &Candidate<'_>, instance: Instance, given: Arguments) -> Result<Expr> {
+        let function = Arc::clone(candidate.function);
+        let mut placed = Vec::with_capacity(given.values.len());
+        for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
+            let value = match (&value.node, wanted) {
+                (Node::Literal(_), Type::Unknown) => value,
+                (_, Type::Record(_)) if value.of == *wanted => self.known(value)?,
+                (_, Type::Unknown) => self.known(value)?,
+                _ => self.implicit(value, wanted)?,
+            };
+            placed.push((*place, value));
+        }
+        if given.is_spread
+            && let Some((place, array)) = placed.pop()
+        {
+            placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
+        }
+        if !matches!(function.implementation, Implementation::Routine(_)) {
+            self.add_defaults(&function, &mut placed)?;
+        }
+        placed.sort_by_key(|(place, _)| *place);
+        let (places, arguments): (Vec<_>, Vec<_>) = placed.into_iter().unzip();
+        // The length of a char(n) tells how far its value is padded, so it must reach the result.
+        let is_padded = |of: &Type| *of.innermost() == Type::Char;
+        let typmod =
+            arguments.iter().find(|value| is_padded(&value.of) && is_padded(&instance.result)).and_then(|of| of.typmod);
+        let body = self.body_of(&function, &arguments, &instance.result)?;
+        Ok(Expr { typmod, ..Expr::new(Node::Call(Call { function, arguments, places, body }), instance.result) })
+    }
+
+    fn add_defaults(&mut self, function: &Function, placed: &mut Vec<(usize, Expr)>) -> Result<()> {
+        let last = placed.iter().map(|(place, _)| *place).max();
+        for (place, parameter) in function.parameters.iter().enumerate() {
+            let value = match parameter.absent {
+                Absent::Default(text) => text.map_or_else(null, literal),
+                Absent::Omitted if last > Some(place) => null(),
+                _ => continue,
+            };
+            if placed.iter().all(|(given, _)| *given != place) {
+                let of = if let Pattern::Exact(of) = &parameter.of { of } else { &Type::Unknown };
+                placed.push((place, self.implicit(value, of)?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Binds the definition of a function in SQL for the types of a call.
+    fn body_of(&mut self, function: &Function, arguments: &[Expr], result: &Type) -> Result<Option<Arc<Query>>> {
+        let Implementation::Sql(text, parsed) = &function.implementation else { return Ok(None) };
+        let tree = match parsed.get() {
+            Some(tree) => tree,
+            None => parse_expression(text).map(|tree| parsed.get_or_init(|| Box::new(tree)))?,
+        };
+        let mut parameters = Parameters::default();
+        let mut inner = Binder { is_in_function: true, ..Binder::new(self.catalog, self.format, &mut parameters) };
+        let body = inner.in_level(|binder| {
+            let columns = arguments.iter().map(|value| value.field("")).collect();
+            binder.add_relation(String::new(), None, columns, Source::Given)?;
+            let (parts, types) = match (tree.as_ref(), result) {
+                (ast::Expr::Tuple(parts), Type::Record(record)) => {
+                    (parts.iter().collect(), record.fields.iter().map(|field| field.of.clone()).collect())
+                }
+                (whole, _) => (vec![whole], vec![result.clone()]),
+            };
+            for (part, of) in parts.into_iter().zip(types) {
+                let value = binder.expr(part)?;
+                let value = binder.cast(value, &Field::new("", if function.returns_set { of.array() } else { of }))?;
+                binder.add_target(String::new(), value);
+            }
+            Ok(())
+        });
+        body.map(|body| Some(Arc::new(body))).map_err(SqlError::without_place)
+    }
+
+    /// Finishes the call of a function that is neither an aggregate nor a window function.
+    pub(super) fn plain_call(&mut self, call: Expr) -> Result<Expr> {
+        let Node::Call(Call { function, .. }) = &call.node else { return Ok(call) };
+        if !function.returns_set {
+            return Ok(call);
+        }
+        self.check_conditions(function)?;
+        let level = self.level();
+        let refused = match (&function.implementation, level.within) {
+            (Implementation::Query(_), _) => format!("function {} can only be called in FROM", function.name),
+            (_, Some(Within::Window)) => "window function calls cannot contain set-returning function calls".into(),
+            // Unlike PostgreSQL, released versions allow a set in an aggregate, and expand it before the groups.
+            (_, within) if !level.clause.allows_sets() && within.is_none() => {
+                format!("set-returning functions are not allowed in {}", level.clause.name())
+            }
+            _ => {
+                let sets = &mut level.query.sets;
+                let index = sets.iter().position(|known| *known == call).unwrap_or(sets.len());
+                let value = Expr { typmod: call.typmod, ..Expr::new(Node::Set(index), call.of.clone()) };
+                sets.extend((index == sets.len()).then_some(call));
+                return Ok(value);
+            }
+        };
+        Err(SqlError::unsupported(refused))
+    }
+
+    /// Sets and subqueries are computed before the expression around them, so no condition can keep their effects out.
+    pub(super) fn check_conditions(&self, function: &Function) -> Result<()> {
+        let around = self.levels.iter().rev().find_map(|level| level.conditional);
+        match around.filter(|_| function.volatility == Volatility::Effects && function.schema.is_none()) {
+            Some(construct) => {
+                Err(SqlError::unsupported(format!("set-returning functions are not allowed in {construct}"))
+                    .with_hint("You might be able to move the set-returning function into a LATERAL FROM item."))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The name of an argument, and its expression or wildcard. sqlparser reads `name := value` as an operator.
+pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Result<&ast::Expr, &FunctionArgExpr>) {
+    let (name, value) = match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::BinaryOp {
+            left,
+            op: ast::BinaryOperator::Assignment,
+            right,
+        })) if let ast::Expr::Identifier(name) = left.as_ref() => {
+            return (Some(identifier(name)), Ok(right));
+        }
+        FunctionArg::Unnamed(value) => (None, value),
+        FunctionArg::Named { name, arg, .. }
+        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, .. } => (Some(identifier(name)), arg),
+        FunctionArg::ExprNamed { name, arg, .. } => (Some(name.to_string()), arg),
+    };
+    (name, if let FunctionArgExpr::Expr(value) = value { Ok(value) } else { Err(value) })
+}
+
+/// The arguments that an array after VARIADIC stands for.
+fn elements_of(array: Expr) -> Result<Vec<Expr>> {
+    let of = array.of.element().cloned().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "VARIADIC has no array"))?;
+    match array.node {
+        Node::Array(elements) => Ok(elements),
+        Node::Constant(ScalarValue::List(list)) if !array.is_null() => {
+            let values = list.value(0);
+            let element = |at| Ok(Expr::new(Node::Constant(ScalarValue::try_from_array(&values, at)?), of.clone()));
+            (0..values.len()).map(element).collect()
+        }
+        _ => Err(foreign_syntax(&"VARIADIC with an array that is computed").at(array.place)),
+    }
+}
+
+fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknown: bool) -> SqlError {
+    if is_unknown && let Some(missing) = is_missing(&name.name) {
+        return missing;
+    }
+    let positional = arguments.values.len() - arguments.names.len();
+    let shown = |(at, value): (usize, &Expr)| match at.checked_sub(positional) {
+        Some(at) => format!("{} => {}", arguments.names[at], value.of),
+        None => value.of.to_string(),
+    };
+    let types = arguments.values.iter().enumerate().map(shown).collect::<Vec<_>>().join(", ");
+    let name = name.schema.as_ref().map_or_else(|| name.name.clone(), |schema| format!("{schema}.{}", name.name));
+    if !is_ambiguous {
+        return no_such_function(&name, &types);
+    }
+    SqlError::new(AMBIGUOUS_FUNCTION, format!("function {name}({types}) is not unique"))
+        .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
+}

@@ -1,0 +1,87 @@
+//! CASE, COALESCE, GREATEST, LEAST and NULLIF.
+
+use datafusion::sql::sqlparser::ast;
+
+use super::Binder;
+use super::errors::syntax;
+use super::operators::compared_as;
+use crate::Result;
+use crate::casts::common_type;
+use crate::tree::{Case, Choice, Expr, Node};
+use crate::types::Type;
+
+impl Binder<'_> {
+    pub(super) fn case(
+        &mut self,
+        operand: Option<&ast::Expr>,
+        branches: &[ast::CaseWhen],
+        otherwise: Option<&ast::Expr>,
+    ) -> Result<Expr> {
+        let mut case = self.conditionally("CASE", |binder| {
+            let operand = operand.map(|operand| binder.expr(operand).and_then(|of| binder.known(of))).transpose()?;
+            let branch = |branch: &ast::CaseWhen| Ok((binder.expr(&branch.condition)?, binder.expr(&branch.result)?));
+            let branches = branches.iter().map(branch).collect::<Result<_>>()?;
+            Ok(Case { operand, branches, otherwise: otherwise.map(|value| binder.expr(value)).transpose()? })
+        })?;
+        self.conditions_of(&mut case)?;
+        // PostgreSQL looks at ELSE first.
+        let results = case.otherwise.iter_mut().chain(case.branches.iter_mut().map(|(_, result)| result));
+        let common = self.unify(&mut results.collect::<Vec<_>>(), "CASE")?;
+        Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Case(Box::new(case)), common.of) })
+    }
+
+    /// An operand stays if all branches compare it in one type. Otherwise each branch gets a comparison of its own.
+    fn conditions_of(&mut self, case: &mut Case) -> Result<()> {
+        let operand = case.operand.take();
+        let mut shared = None;
+        if let Some(operand) = &operand {
+            let types = case.branches.iter().map(|(value, _)| compared_as("=", operand, value));
+            let types = types.collect::<Result<Vec<_>>>()?;
+            let are_alike = types.iter().all(|of| *of == types[0]) || types.iter().all(Type::is_integer);
+            shared = common_type(&types).ok().filter(|of| are_alike && !matches!(of, Type::Record(_)));
+        }
+        for (when, _) in &mut case.branches {
+            let value = std::mem::replace(when, super::literals::null());
+            *when = match (&operand, &shared) {
+                (None, _) => self.boolean(value, "CASE/WHEN")?,
+                (Some(_), Some(of)) => self.implicit(value, of)?,
+                (Some(operand), None) => self.operate("=", operand.clone(), value)?,
+            };
+        }
+        case.operand = operand.zip(shared).map(|(operand, of)| self.implicit(operand, &of)).transpose()?;
+        Ok(())
+    }
+
+    pub(super) fn choice(&mut self, choice: Choice, arguments: &[&ast::Expr]) -> Result<Expr> {
+        let construct = match choice {
+            Choice::Coalesce => "COALESCE",
+            Choice::Greatest => "GREATEST",
+            Choice::Least => "LEAST",
+            Choice::NullIf => "NULLIF",
+        };
+        if arguments.is_empty() || (choice == Choice::NullIf && arguments.len() != 2) {
+            return Err(syntax("syntax error at or near \")\""));
+        }
+        let bind = |binder: &mut Self| arguments.iter().map(|value| binder.expr(value)).collect::<Result<Vec<_>>>();
+        let mut values = if choice == Choice::Coalesce { self.conditionally(construct, bind)? } else { bind(self)? };
+        if choice == Choice::NullIf {
+            return self.null_if(values);
+        }
+        let common = self.unify(&mut values.iter_mut().collect::<Vec<_>>(), construct)?;
+        Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Choice(choice, values), common.of) })
+    }
+
+    /// The result has the type in which the operator `=` takes the first value.
+    fn null_if(&mut self, values: Vec<Expr>) -> Result<Expr> {
+        let Node::Call(call) = self.operator("=", values)?.node else { return Err(syntax("NULLIF needs two values")) };
+        let (of, typmod) = (call.arguments[0].of.clone(), call.arguments[0].typmod);
+        Ok(Expr { typmod, ..Expr::new(Node::Choice(Choice::NullIf, call.arguments), of) })
+    }
+
+    fn conditionally<T>(&mut self, construct: &'static str, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let outer = self.level().conditional.replace(construct);
+        let bound = bind(self);
+        self.level().conditional = outer;
+        bound
+    }
+}

@@ -1,0 +1,160 @@
+//! Converts expressions to the types that their contexts need.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
+
+use super::{Binder, Parameter, Purpose};
+use crate::Result;
+use crate::casts::{Context, common_type, is_allowed};
+use crate::tree::{Expr, Node, Query};
+use crate::types::{Field, Type, Typmod};
+
+impl Binder<'_> {
+    /// Converts a value by a cast that is known to exist. A literal is read as the type, a parameter takes it.
+    pub(super) fn convert(&mut self, value: Expr, to: &Type, typmod: Option<Typmod>, context: Context) -> Result<Expr> {
+        let place = value.place;
+        let value = match value.node {
+            _ if *to == Type::Unknown => return Ok(value),
+            Node::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
+            Node::Parameter(index) if value.of == Type::Unknown => self.type_parameter(index, to),
+            Node::Row { fields, marker } if matches!(to, Type::Record(_)) && value.of != *to => {
+                self.convert_row(fields, marker, to, context)?
+            }
+            node => Expr { node, ..value },
+        };
+        let keeps_typmod = typmod == value.typmod || (typmod.is_none() && context != Context::Explicit);
+        if value.of == *to && (keeps_typmod || (typmod.is_none() && *to.innermost() == Type::Char)) {
+            return Ok(Expr { place, ..value });
+        }
+        let typmod =
+            typmod.or(value.typmod.filter(|_| (value.of.innermost(), to.innermost()) == (&Type::Char, &Type::Char)));
+        Ok(Expr { node: Node::Cast(Box::new(value), context), of: to.clone(), typmod, place })
+    }
+
+    pub(super) fn implicit(&mut self, value: Expr, to: &Type) -> Result<Expr> {
+        self.convert(value, to, None, Context::Implicit)
+    }
+
+    fn type_parameter(&mut self, index: usize, to: &Type) -> Expr {
+        let parameter = &mut self.parameters.all[index];
+        if *parameter == Parameter::Open {
+            *parameter = Parameter::Typed(to.clone());
+        }
+        let of = if let Parameter::Typed(of) = parameter { of.clone() } else { to.clone() };
+        Expr::new(Node::Parameter(index), of)
+    }
+
+    fn convert_row(
+        &mut self,
+        fields: Vec<Expr>,
+        marker: Option<Box<Expr>>,
+        to: &Type,
+        context: Context,
+    ) -> Result<Expr> {
+        let wanted = if let Type::Record(record) = to { record.fields.as_slice() } else { &[] };
+        let converted = |(value, field): (Expr, &Field)| self.convert(value, &field.of, field.typmod, context);
+        let fields = fields.into_iter().zip(wanted).map(converted).collect::<Result<_>>()?;
+        Ok(Expr::new(Node::Row { fields, marker }, to.clone()))
+    }
+
+    pub(super) fn cast(&mut self, value: Expr, to: &Field) -> Result<Expr> {
+        if !is_allowed(&value.of, &to.of, Context::Explicit) {
+            let message = format!("cannot cast type {} to {}", value.of, to.of);
+            return Err(SqlError::new(CANNOT_COERCE, message).at(value.place));
+        }
+        self.convert(value, &to.of, to.typmod, Context::Explicit)
+    }
+
+    /// Makes a text of a value that is still unknown, also within a row.
+    pub(super) fn known(&mut self, value: Expr) -> Result<Expr> {
+        match (&value.of, &value.node) {
+            (Type::Unknown, Node::Literal(None)) => Ok(Expr { of: Type::Text, ..value }),
+            (Type::Unknown, _) => self.implicit(value, &Type::Text),
+            (Type::Record(record), Node::Row { .. }) if has_unknown(&value.of) => {
+                let to = Type::record(record.fields.iter().map(known_field).collect());
+                self.implicit(value, &to)
+            }
+            _ => Ok(value),
+        }
+    }
+
+    /// The argument of a construct such as WHERE or LIMIT.
+    pub(super) fn argument_of(&mut self, value: Expr, wanted: &Type, construct: &str) -> Result<Expr> {
+        if !is_allowed(&value.of, wanted, Context::Assignment) {
+            let message = format!("argument of {construct} must be type {wanted}, not type {}", value.of);
+            return Err(SqlError::new(DATATYPE_MISMATCH, message).at(value.place));
+        }
+        self.convert(value, wanted, None, Context::Assignment)
+    }
+
+    pub(super) fn boolean(&mut self, value: Expr, construct: &str) -> Result<Expr> {
+        self.argument_of(value, &Type::Bool, construct)
+    }
+
+    /// Converts values to their common type, and returns that type.
+    pub(super) fn unify(&mut self, values: &mut [&mut Expr], construct: &str) -> Result<Field> {
+        let common = common_field(&values.iter().map(|value| &**value).collect::<Vec<_>>(), construct)?;
+        for value in values {
+            let taken = std::mem::replace(*value, Expr::new(Node::Literal(None), Type::Unknown));
+            **value = self.implicit(taken, &common.of)?;
+        }
+        Ok(common)
+    }
+
+    /// Gives the unknown columns of a query a type: that of `wanted` at their position, or else text.
+    pub(super) fn settle(&mut self, query: &mut Query, wanted: &dyn Fn(usize) -> Option<Type>) -> Result<()> {
+        for (position, target) in query.targets.iter_mut().enumerate().filter(|(_, target)| has_unknown(&target.of)) {
+            let value = std::mem::replace(target, Expr::new(Node::Literal(None), Type::Unknown));
+            *target = match wanted(position) {
+                Some(to) => self.implicit(value, &to)?,
+                None => self.known(value)?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Checks the assignments of a query's columns, and reads its literals as their columns' types.
+    pub(super) fn assigned(&mut self, mut query: Query, purpose: Purpose<'_>) -> Result<Query> {
+        let targets = query.targets[..query.names.len()].iter_mut().skip(purpose.first);
+        for (target, column) in targets.zip(purpose.columns) {
+            if !is_allowed(&target.of, &column.of, Context::Assignment) {
+                let (name, wanted, given) = (&column.name, &column.of, &target.of);
+                let message = format!("column \"{name}\" is of type {wanted} but expression is of type {given}");
+                let hint = "You will need to rewrite or cast the expression.";
+                return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(target.place));
+            }
+            if target.of == Type::Unknown {
+                // A length is checked when the row is built, which refuses what a cast would cut.
+                let typmod = column.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
+                *target = self.convert(target.clone(), &column.of, typmod, Context::Assignment)?;
+            }
+        }
+        self.settle(&mut query, &|_| None)?;
+        Ok(query)
+    }
+}
+
+/// The common type of values, with their typmod if all but the NULLs agree on one.
+pub(super) fn common_field(values: &[&Expr], construct: &str) -> Result<Field> {
+    let of = common_type(values.iter().map(|value| &value.of)).map_err(|(first, next)| {
+        let place = values.iter().find(|value| value.of == next).and_then(|value| value.place);
+        SqlError::new(DATATYPE_MISMATCH, format!("{construct} types {first} and {next} cannot be matched")).at(place)
+    })?;
+    let mut typmods =
+        values.iter().filter(|value| !value.is_null()).map(|value| value.typmod.filter(|_| value.of == of));
+    let typmod = typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first)));
+    Ok(Field { typmod, ..known_field(&Field::new("", of)) })
+}
+
+fn has_unknown(of: &Type) -> bool {
+    *of == Type::Unknown || matches!(of, Type::Record(record) if record.fields.iter().any(|of| has_unknown(&of.of)))
+}
+
+fn known_field(field: &Field) -> Field {
+    let of = match &field.of {
+        Type::Unknown => Type::Text,
+        Type::Record(record) if has_unknown(&field.of) => Type::record(record.fields.iter().map(known_field).collect()),
+        other => other.clone(),
+    };
+    Field { of, ..field.clone() }
+}

@@ -1,0 +1,157 @@
+//! AND, OR, IS, BETWEEN, IN and LIKE.
+
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::checkpoint;
+use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
+
+use super::Binder;
+use super::operators::{and, are_rows, compared_as, not, or};
+use crate::Result;
+use crate::casts::common_type;
+use crate::tree::{Expr, Node, Test};
+use crate::types::Type;
+
+/// Most BETWEENs within one another. Each has its subject twice.
+const BETWEENS_MAX: usize = 10;
+
+pub(super) fn too_deep(what: &str, most: usize) -> SqlError {
+    SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex")
+        .with_detail(format!("{what} nest at most {most} levels deep."))
+}
+
+impl Binder<'_> {
+    /// A chain of ANDs, or of ORs.
+    pub(super) fn junction(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Expr> {
+        let (keyword, mut terms, mut rest) = (op.to_string(), Vec::new(), vec![right, left]);
+        while let Some(term) = rest.pop() {
+            match term {
+                ast::Expr::BinaryOp { left, op: inner, right } if inner == op => rest.extend([&**right, &**left]),
+                term => {
+                    let term = self.expr(term)?;
+                    terms.push(self.boolean(term, &keyword)?);
+                }
+            }
+        }
+        Ok(if *op == BinaryOperator::And { and(terms) } else { or(terms) })
+    }
+
+    pub(super) fn is_null(&mut self, value: &ast::Expr, test: Test) -> Result<Expr> {
+        let value = self.expr(value)?;
+        // A parameter may get its type from a later use.
+        let value = if matches!(value.node, Node::Parameter(_)) { value } else { self.known(value)? };
+        Ok(tested(value, test))
+    }
+
+    pub(super) fn is_truth(&mut self, value: &ast::Expr, test: Test, construct: &str) -> Result<Expr> {
+        let value = self.expr(value)?;
+        Ok(tested(self.boolean(value, construct)?, test))
+    }
+
+    pub(super) fn is_distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Expr> {
+        let (left, right) = (self.expr(left)?, self.expr(right)?);
+        self.distinct_values(left, right)
+    }
+
+    fn distinct_values(&mut self, left: Expr, right: Expr) -> Result<Expr> {
+        if are_rows(&left, &right) {
+            let terms = self.pairs(left, right)?.into_iter().map(|(left, right)| self.distinct_values(left, right));
+            return terms.collect::<Result<_>>().map(or);
+        }
+        let place = left.place;
+        Ok(Expr { place, ..Expr::new(Node::IsDistinct(Box::new(self.comparable("=", left, right)?)), Type::Bool) })
+    }
+
+    pub(super) fn between(&mut self, value: &ast::Expr, bounds: [&ast::Expr; 2], is_negated: bool) -> Result<Expr> {
+        if self.nesting.betweens >= BETWEENS_MAX {
+            return Err(too_deep("Comparisons by BETWEEN", BETWEENS_MAX));
+        }
+        self.nesting.betweens += 1;
+        let parts = [value, bounds[0], bounds[1]].map(|part| self.expr(part));
+        self.nesting.betweens -= 1;
+        let [value, low, high] = parts;
+        let (value, symbols) = (value?, if is_negated { ["<", ">"] } else { [">=", "<="] });
+        let terms = vec![self.operate(symbols[0], value.clone(), low?)?, self.operate(symbols[1], value, high?)?];
+        Ok(if is_negated { or(terms) } else { and(terms) })
+    }
+
+    /// Two or more items without columns are converted to a common type with the value. Others are compared one by one.
+    pub(super) fn in_list(&mut self, value: &ast::Expr, list: &[ast::Expr], is_negated: bool) -> Result<Expr> {
+        let (value, symbol) = (self.expr(value)?, if is_negated { "<>" } else { "=" });
+        let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>>>()?;
+        let (mut fixed, mut single): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| !item.reads_level(0));
+        let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.of)).ok();
+        let mut terms = Vec::new();
+        match common.filter(|of| fixed.len() > 1 && !matches!(of, Type::Record(_))) {
+            Some(common) => {
+                let sample = Expr { place: fixed[0].place, ..Expr::new(Node::Literal(None), common.clone()) };
+                let of = compared_as(symbol, &value, &sample)?;
+                let mut all = vec![self.implicit(value.clone(), &of)?];
+                for item in fixed {
+                    checkpoint();
+                    let item = self.implicit(item, &common)?;
+                    all.push(self.implicit(item, &of)?);
+                }
+                let found = Expr { place: value.place, ..Expr::new(Node::In(all), Type::Bool) };
+                terms.push(if is_negated { not(found) } else { found });
+            }
+            None => {
+                fixed.append(&mut single);
+                single = fixed;
+            }
+        }
+        for item in single {
+            terms.push(self.operate(symbol, value.clone(), item)?);
+        }
+        Ok(if is_negated { and(terms) } else { or(terms) })
+    }
+
+    /// LIKE, ILIKE and SIMILAR TO are operators. `escaper` is the function that applies an escape character.
+    pub(super) fn like(&mut self, symbol: &str, like: &Like<'_>, escaper: &str) -> Result<Expr> {
+        let symbol = if like.is_negated { format!("!{symbol}") } else { symbol.to_owned() };
+        let value = self.expr(like.value)?;
+        if let Some((array, is_all)) = quantifier_of(like) {
+            return self.quantifier(&symbol, value, &array, is_all);
+        }
+        let mut pattern = self.expr(like.pattern)?;
+        if like.escape.is_some() || like.is_similar {
+            let escape = like.escape.map(|escape| self.expr(escape)).transpose()?;
+            pattern = self.built_in(escaper, [pattern].into_iter().chain(escape).collect())?;
+        }
+        self.operator(&symbol, vec![value, pattern])
+    }
+}
+
+pub(super) struct Like<'a> {
+    pub value: &'a ast::Expr,
+    pub pattern: &'a ast::Expr,
+    pub escape: Option<&'a ast::Expr>,
+    pub is_negated: bool,
+    pub is_any: bool,
+    pub is_similar: bool,
+}
+
+/// The right side of `LIKE ANY (...)` or `LIKE ALL (...)`. sqlparser reads the second as a call.
+fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
+    if like.is_any {
+        return Some((like.pattern.clone(), false));
+    }
+    let ast::Expr::Function(ast::Function { name, args, .. }) = like.pattern else { return None };
+    let is_all = match super::keyword_calls::keyword_of(name)?.as_str() {
+        "all" => true,
+        "some" => false,
+        _ => return None,
+    };
+    match args {
+        ast::FunctionArguments::Subquery(query) => Some((ast::Expr::Subquery(query.clone()), is_all)),
+        ast::FunctionArguments::List(list) => match list.args.as_slice() {
+            [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(array))] => Some((array.clone(), is_all)),
+            _ => None,
+        },
+        ast::FunctionArguments::None => None,
+    }
+}
+
+fn tested(value: Expr, test: Test) -> Expr {
+    Expr { place: value.place, ..Expr::new(Node::Test(Box::new(value), test), Type::Bool) }
+}

@@ -1,0 +1,190 @@
+//! Arrays and rows: their constructors, subscripts and fields.
+
+use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, INDETERMINATE_DATATYPE, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE,
+};
+
+use super::Binder;
+use super::errors::{foreign_syntax, place_of};
+use super::literals::integer;
+use crate::Result;
+use crate::casts::{Context, is_allowed};
+use crate::tree::{Expr, Node};
+use crate::types::{Field, NAME, Type};
+
+impl Binder<'_> {
+    /// `ARRAY[...]`. Below a cast, each element is cast to the `element` type.
+    pub(super) fn array(&mut self, elements: &[ast::Expr], element: Option<&Field>) -> Result<Expr> {
+        let mut values = Vec::with_capacity(elements.len());
+        for written in elements {
+            values.push(match (written, element) {
+                (ast::Expr::Array(inner), _) => self.array(&inner.elem, element)?,
+                (_, None) => self.expr(written)?,
+                (_, Some(element)) => {
+                    let value = self.expr(written)?;
+                    let of = if value.of.element().is_some() { element.of.clone().array() } else { element.of.clone() };
+                    self.cast(value, &Field { of, ..element.clone() })?
+                }
+            });
+        }
+        let common = match element {
+            Some(element) if values.is_empty() => element.clone(),
+            None if values.is_empty() => {
+                return Err(SqlError::new(INDETERMINATE_DATATYPE, "cannot determine type of empty array")
+                    .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
+            }
+            _ => self.unify(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY")?,
+        };
+        let typmod = element.map_or(common.typmod, |element| element.typmod);
+        Ok(Expr { typmod, ..Expr::new(Node::Array(values), common.of.array()) })
+    }
+
+    /// `ROW(...)`. Its literals stay unknown until the row is compared, cast or returned.
+    pub(super) fn row(&mut self, values: Vec<Expr>) -> Expr {
+        let fields = (1..).zip(&values).map(|(number, value)| value.field(format!("f{number}"))).collect();
+        let place = values.first().and_then(|first| first.place);
+        Expr { place, ..Expr::new(Node::Row { fields: values, marker: None }, Type::record(fields)) }
+    }
+
+    /// The values that an item of a row or a select list stands for. `t.*` has several.
+    pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<Expr>> {
+        match item {
+            ast::Expr::QualifiedWildcard(name, _) => Ok(self.wildcard(name)?.into_iter().map(|(_, of)| of).collect()),
+            other => Ok(vec![self.expr(other)?]),
+        }
+    }
+
+    pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, Expr)>> {
+        let place = super::errors::place_of_name(name);
+        let found = self.item_named(name)?;
+        Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, Expr { place, ..value })).collect())
+    }
+
+    pub(super) fn item_named(&self, name: &ast::ObjectName) -> Result<super::names::ItemRef> {
+        let names: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(identifier)).collect();
+        self.find_item(&names).map_err(|error| error.at(super::errors::place_of_name(name)))
+    }
+
+    /// All fields of a record, as in `(f(x)).*`.
+    pub(super) fn fields(&mut self, record: &Expr) -> Result<Vec<(String, Expr)>> {
+        let Type::Record(of) = &record.of else {
+            return Err(
+                SqlError::new(WRONG_OBJECT_TYPE, format!("type {} is not composite", record.of)).at(record.place)
+            );
+        };
+        Ok(of
+            .fields
+            .iter()
+            .enumerate()
+            .map(|(at, field)| (field.name.clone(), field_at(record.clone(), at, field)))
+            .collect())
+    }
+
+    pub(super) fn field(&mut self, record: Expr, name: &str) -> Result<Expr> {
+        let Type::Record(of) = record.of.clone() else {
+            let message =
+                format!("column notation .{name} applied to type {}, which is not a composite type", record.of);
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(record.place));
+        };
+        let mut found = of.fields.iter().enumerate().filter(|(_, field)| field.name == name);
+        let error = match (found.next(), found.next(), &of.name) {
+            (Some((at, field)), None, _) => return Ok(field_at(record, at, field)),
+            (Some(_), Some(_), _) => {
+                SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
+            }
+            (None, _, Some(_)) => {
+                SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" not found in data type {}", record.of))
+            }
+            (None, _, None) => {
+                SqlError::new(UNDEFINED_COLUMN, format!("could not identify column \"{name}\" in record data type"))
+            }
+        };
+        Err(error.at(record.place))
+    }
+
+    /// A value with its subscripts and fields. The first names of `t.a[1]` are those of a column.
+    pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Expr> {
+        let mut value = match root {
+            ast::Expr::Identifier(first) => {
+                let mut names = vec![first.clone()];
+                while let [AccessExpr::Dot(ast::Expr::Identifier(next)), rest @ ..] = chain {
+                    names.push(next.clone());
+                    chain = rest;
+                }
+                let place = place_of(first.span);
+                Expr { place, ..self.name(&names).map_err(|error| error.at(place))? }
+            }
+            other => self.expr(other)?,
+        };
+        for access in chain {
+            let place = value.place;
+            value = match access {
+                AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(value, &identifier(name))?,
+                AccessExpr::Subscript(Subscript::Index { index }) => self.subscript(value, index)?,
+                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
+                    self.slice(value, lower_bound.as_ref(), upper_bound.as_ref())?
+                }
+                other => return Err(foreign_syntax(other)),
+            };
+            value.place = place;
+        }
+        Ok(value)
+    }
+
+    fn subscript(&mut self, value: Expr, index: &ast::Expr) -> Result<Expr> {
+        let index = self.expr(index)?;
+        let (of, index) = match &value.of {
+            Type::Jsonb if index.of.is_integer() => (Type::Jsonb, index),
+            Type::Jsonb if is_allowed(&index.of, &Type::Text, Context::Implicit) => {
+                (Type::Jsonb, self.implicit(index, &Type::Text)?)
+            }
+            Type::Jsonb => {
+                let message = format!("subscript type {} is not supported", index.of);
+                return Err(SqlError::new(DATATYPE_MISMATCH, message).at(index.place));
+            }
+            of if *of == NAME => (Type::Catalog(CatalogType::Char), self.position(index)?),
+            of => (of.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
+        };
+        Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Subscript(Box::new([value, index])), of) })
+    }
+
+    fn slice(&mut self, value: Expr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<Expr> {
+        if value.of == Type::Jsonb {
+            return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices").at(value.place));
+        }
+        let of = value.of.element().ok_or_else(|| no_subscripts(&value))?.clone().array();
+        let mut bound = |written: Option<&ast::Expr>, open: i32| match written {
+            Some(written) => self.expr(written).and_then(|bound| self.position(bound)),
+            None => Ok(integer(open)),
+        };
+        let (first, last) = (bound(first, 0)?, bound(last, i32::MAX - 1)?);
+        Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Slice(Box::new([value, first, last])), of) })
+    }
+
+    fn position(&mut self, index: Expr) -> Result<Expr> {
+        if !is_allowed(&index.of, &Type::Int4, Context::Assignment) {
+            return Err(SqlError::new(DATATYPE_MISMATCH, "array subscript must have type integer").at(index.place));
+        }
+        self.convert(index, &Type::Int4, None, Context::Assignment)
+    }
+}
+
+fn no_subscripts(value: &Expr) -> SqlError {
+    let message = format!("cannot subscript type {} because it does not support subscripting", value.of);
+    SqlError::new(DATATYPE_MISMATCH, message).at(value.place)
+}
+
+pub(super) fn field_at(record: Expr, position: usize, field: &Field) -> Expr {
+    let place = record.place;
+    match record.node {
+        Node::Row { mut fields, .. } => fields.swap_remove(position),
+        node => {
+            let node = Node::Field(Box::new(Expr { node, ..record }), position);
+            Expr { node, of: field.of.clone(), typmod: field.typmod, place }
+        }
+    }
+}

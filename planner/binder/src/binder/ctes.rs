@@ -1,0 +1,136 @@
+//! WITH and WITH RECURSIVE. A CTE is bound once, however often it is read.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{self, CteAsMaterialized, SetExpr, SetOperator, SetQuantifier};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE, INVALID_RECURSION};
+
+use super::Binder;
+use super::errors::{place_of, syntax};
+use super::scope::Recursion;
+use crate::Result;
+use crate::casts::{Context, is_allowed};
+use crate::tree::{Cte, Query, Source, Step};
+use crate::types::Field;
+
+impl Binder<'_> {
+    pub(super) fn with(&mut self, with: &ast::With) -> Result<()> {
+        for written in &with.cte_tables {
+            let (name, place) = (identifier(&written.alias.name), place_of(written.alias.name.span));
+            if self.level().query.ctes.iter().any(|known| known.name == name) {
+                let message = format!("WITH query name \"{name}\" specified more than once");
+                return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place));
+            }
+            self.level().recursion = with.recursive.then(|| Recursion { name: name.clone(), columns: None, uses: 0 });
+            let terms = self.terms(written);
+            self.level().recursion = None;
+            let (query, step) = terms?;
+            let columns = columns_of(written, &query, step.is_some())?;
+            let is_materialized = written.materialized.map(|word| word == CteAsMaterialized::Materialized);
+            self.level().query.ctes.push(Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 });
+        }
+        Ok(())
+    }
+
+    fn terms(&mut self, written: &ast::Cte) -> Result<(Query, Option<Step>)> {
+        let mut whole = written.query.as_ref();
+        while let (SetExpr::Query(inner), true) = (whole.body.as_ref(), is_bare(whole)) {
+            whole = inner;
+        }
+        let SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right } = whole.body.as_ref() else {
+            return Ok((self.query(whole)?, None));
+        };
+        let name = identifier(&written.alias.name);
+        if self.level().recursion.is_none() || !reads(right, &name) {
+            return Ok((self.query(whole)?, None));
+        }
+        if !is_bare(whole) {
+            return Err(SqlError::unsupported(
+                "WITH, ORDER BY and LIMIT of a recursive query's UNION are not supported",
+            ));
+        }
+        let mut first = self.open_body(left)?;
+        self.settle(&mut first, &|_| None)?;
+        let columns = columns_of(written, &first, true)?;
+        self.level().recursion = Some(Recursion { name: name.clone(), columns: Some(columns.clone()), uses: 0 });
+        let mut step = self.open_body(right)?;
+        if step.names.len() != columns.len() {
+            return Err(syntax("each UNION query must have the same number of columns"));
+        }
+        self.settle(&mut step, &|position| columns.get(position).map(|column| column.of.clone()))?;
+        for (number, (column, value)) in (1..).zip(columns.iter().zip(&step.targets)) {
+            if !is_allowed(&value.of, &column.of, Context::Assignment) {
+                let message = format!(
+                    "recursive query \"{name}\" column {number} has type {} in non-recursive term but type {} overall",
+                    column.of, value.of
+                );
+                let hint = "Cast the output of the non-recursive term to the correct type.";
+                return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(value.place));
+            }
+        }
+        if self.level().recursion.as_ref().is_some_and(|recursion| recursion.uses == 0) {
+            // The name meant another relation.
+            return Ok((self.query(whole)?, None));
+        }
+        Ok((first, Some(Step { query: Arc::new(step), is_all: *set_quantifier == SetQuantifier::All })))
+    }
+
+    /// The columns and the source of the innermost CTE with this name.
+    pub(super) fn find_cte(&mut self, name: &str) -> Result<Option<(Vec<Field>, Source)>> {
+        let mut found = None;
+        for (up, level) in self.levels.iter_mut().rev().enumerate() {
+            let index = level.query.ctes.len();
+            if let Some(recursion) = level.recursion.as_mut().filter(|recursion| recursion.name == name) {
+                recursion.uses += 1;
+                let fault = match (&recursion.columns, recursion.uses) {
+                    (Some(columns), 1) => return Ok(Some((columns.clone(), Source::WorkTable { up, index }))),
+                    (Some(_), _) => "must not appear more than once",
+                    (None, _) => "must not appear within its non-recursive term",
+                };
+                return Err(SqlError::new(
+                    INVALID_RECURSION,
+                    format!("recursive reference to query \"{name}\" {fault}"),
+                ));
+            }
+            if let Some((index, cte)) = level.query.ctes.iter_mut().enumerate().find(|(_, cte)| cte.name == name) {
+                cte.uses += 1;
+                found = Some((cte.columns.clone(), Source::Cte { up, index }, cte.query.volatility));
+                break;
+            }
+        }
+        Ok(found.map(|(columns, source, volatility)| {
+            let query = &mut self.level().query;
+            query.volatility = query.volatility.max(volatility);
+            (columns, source)
+        }))
+    }
+}
+
+pub(super) fn is_bare(query: &ast::Query) -> bool {
+    query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none()
+}
+
+fn reads(term: &SetExpr, name: &str) -> bool {
+    let search = meridian_planner_syntax::walk::visit_relations(term, |relation| match relation.0.as_slice() {
+        [only] if only.as_ident().is_some_and(|only| identifier(only) == name) => std::ops::ControlFlow::Break(()),
+        _ => std::ops::ControlFlow::Continue(()),
+    });
+    search.is_break()
+}
+
+/// Later steps of a recursion may give longer values than the first.
+fn columns_of(written: &ast::Cte, query: &Query, is_recursive: bool) -> Result<Vec<Field>> {
+    let (mut columns, names) = (query.columns(), &written.alias.columns);
+    if names.len() > columns.len() {
+        let (name, available, specified) = (identifier(&written.alias.name), columns.len(), names.len());
+        let message =
+            format!("WITH query \"{name}\" has {available} columns available but {specified} columns specified");
+        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(written.alias.name.span)));
+    }
+    columns.iter_mut().zip(names).for_each(|(column, name)| column.name = identifier(&name.name));
+    let is_padded = |column: &Field| column.of == crate::types::Type::Char;
+    columns.iter_mut().filter(|column| is_recursive && !is_padded(column)).for_each(|column| column.typmod = None);
+    Ok(columns)
+}

@@ -1,0 +1,50 @@
+//! Errors in PostgreSQL's words, and the places in the text that they point at.
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::tokenizer::Span;
+use meridian_planner_base::error::{Place, SqlError};
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION};
+
+use crate::tree::Expr;
+use crate::types::Type;
+
+pub(super) fn place_of(span: Span) -> Option<Place> {
+    let (line, column) = (u32::try_from(span.start.line).ok()?, u32::try_from(span.start.column).ok()?);
+    (line > 0).then_some(Place { line, column, is_before: false })
+}
+
+pub(super) fn place_of_name(name: &ast::ObjectName) -> Option<Place> {
+    place_of(name.0.first()?.as_ident()?.span)
+}
+
+/// The place of the operator before an operand. Syntax trees have none for operators.
+pub(super) fn before(operand: &Expr) -> Option<Place> {
+    operand.place.map(|place| Place { is_before: true, ..place })
+}
+
+pub(super) fn syntax(message: impl Into<String>) -> SqlError {
+    SqlError::new(SYNTAX_ERROR, message)
+}
+
+/// The error for syntax of other systems that the parser accepts.
+pub(super) fn foreign_syntax(written: &dyn std::fmt::Display) -> SqlError {
+    let shown: String = written.to_string().trim().chars().take(60).collect();
+    SqlError::unsupported(format!("{shown} is not supported"))
+}
+
+pub(super) fn no_operator(symbol: &str, operands: &[Expr], is_ambiguous: bool) -> SqlError {
+    let (shown, last) = match operands {
+        [left, right] => (format!("{} {symbol} {}", left.of, right.of), Some(right)),
+        _ => (format!("{symbol} {}", operands.first().map_or(&Type::Unknown, |only| &only.of)), operands.first()),
+    };
+    let (types, casts) =
+        if operands.len() == 2 { ("types", "explicit type casts") } else { ("type", "an explicit type cast") };
+    let error = match is_ambiguous {
+        true => SqlError::new(AMBIGUOUS_FUNCTION, format!("operator is not unique: {shown}"))
+            .with_hint("Could not choose a best candidate operator. You might need to add explicit type casts."),
+        false => SqlError::new(UNDEFINED_FUNCTION, format!("operator does not exist: {shown}")).with_hint(format!(
+            "No operator matches the given name and argument {types}. You might need to add {casts}."
+        )),
+    };
+    error.at(last.and_then(before))
+}

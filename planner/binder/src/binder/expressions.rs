@@ -1,0 +1,157 @@
+//! Sends each form of expression to the module that binds it.
+
+use datafusion::sql::sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Syntax};
+use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::supervision::checkpoint;
+
+use super::Binder;
+use super::clause::Clause;
+use super::conditions::Like;
+use super::errors::{foreign_syntax, place_of, place_of_name, syntax};
+use super::keyword_calls::BARE;
+use super::operators::{not, symbol_of};
+use crate::tree::{Expr, Sublink, Test};
+use crate::{Result, deeper};
+
+/// Collations that compare texts byte by byte, which is our only order.
+const COLLATIONS: [&str; 4] = ["C", "POSIX", "default", "ucs_basic"];
+
+impl Binder<'_> {
+    pub(super) fn expr(&mut self, written: &Syntax) -> Result<Expr> {
+        checkpoint();
+        let place = own_place(written);
+        let bound = deeper(|| self.value_form(written)).map_err(|error| error.at(place))?;
+        Ok(Expr { place: place.or(bound.place), ..bound })
+    }
+
+    pub(super) fn condition(&mut self, written: &Syntax, clause: Clause) -> Result<Expr> {
+        let value = self.in_clause(clause, |binder| binder.expr(written))?;
+        self.boolean(value, clause.keyword())
+    }
+
+    fn value_form(&mut self, written: &Syntax) -> Result<Expr> {
+        match written {
+            Syntax::Identifier(word) if word.quote_style.is_none() => self.word(word),
+            Syntax::Identifier(name) => self.name(std::slice::from_ref(name)),
+            Syntax::CompoundIdentifier(parts) => self.name(parts),
+            Syntax::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
+            Syntax::QualifiedWildcard(name, _) => self.item_named(name).map(|found| self.whole_row(found)),
+            Syntax::Value(value) => self.value(&value.value),
+            Syntax::Nested(inner) => self.expr(inner),
+            Syntax::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Syntax::UnaryOp { op, expr } => self.unary(*op, expr),
+            Syntax::Function(call) => self.function(call),
+            Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),
+            Syntax::TypedString(typed) => {
+                self.written_cast(&ast::CastKind::Cast, &Syntax::Value(typed.value.clone()), &typed.data_type)
+            }
+            Syntax::Interval(interval) => self.interval(interval),
+            Syntax::Case { operand, conditions, else_result, .. } => {
+                self.case(operand.as_deref(), conditions, else_result.as_deref())
+            }
+            Syntax::Array(array) => self.array(&array.elem, None),
+            Syntax::Tuple(items) => {
+                let values = items.iter().map(|item| self.expanded(item)).collect::<Result<Vec<_>>>()?;
+                Ok(self.row(values.concat()))
+            }
+            Syntax::Subquery(query) => self.sublink(Sublink::Value, query),
+            Syntax::Collate { expr, collation } => self.collated(expr, collation),
+            other => self.condition_form(other),
+        }
+    }
+
+    fn condition_form(&mut self, written: &Syntax) -> Result<Expr> {
+        match written {
+            Syntax::IsNull(value) => self.is_null(value, Test::Null),
+            Syntax::IsNotNull(value) => self.is_null(value, Test::NotNull),
+            Syntax::IsTrue(value) => self.is_truth(value, Test::True, "IS TRUE"),
+            Syntax::IsNotTrue(value) => self.is_truth(value, Test::NotTrue, "IS NOT TRUE"),
+            Syntax::IsFalse(value) => self.is_truth(value, Test::False, "IS FALSE"),
+            Syntax::IsNotFalse(value) => self.is_truth(value, Test::NotFalse, "IS NOT FALSE"),
+            Syntax::IsUnknown(value) => self.is_truth(value, Test::Null, "IS UNKNOWN"),
+            Syntax::IsNotUnknown(value) => self.is_truth(value, Test::NotNull, "IS NOT UNKNOWN"),
+            Syntax::IsDistinctFrom(left, right) => self.is_distinct(left, right),
+            Syntax::IsNotDistinctFrom(left, right) => self.is_distinct(left, right).map(not),
+            Syntax::Between { expr, negated, low, high } => self.between(expr, [low, high], *negated),
+            Syntax::InList { expr, list, negated } => self.in_list(expr, list, *negated),
+            Syntax::InSubquery { expr, subquery, negated } => {
+                let value = self.expr(expr)?;
+                self.quantified_query(if *negated { "<>" } else { "=" }, value, subquery, *negated)
+            }
+            Syntax::AnyOp { left, compare_op, right, .. } | Syntax::AllOp { left, compare_op, right } => {
+                let value = self.expr(left)?;
+                self.quantifier(&symbol_of(compare_op), value, right, matches!(written, Syntax::AllOp { .. }))
+            }
+            Syntax::Exists { subquery, negated } => {
+                self.sublink(Sublink::Exists, subquery).map(|found| if *negated { not(found) } else { found })
+            }
+            Syntax::Like { negated, any, expr, pattern, escape_char }
+            | Syntax::ILike { negated, any, expr, pattern, escape_char } => {
+                let (escape, is_negated, is_any) = (escape_char.as_deref(), *negated, *any);
+                let like = Like { value: expr, pattern, escape, is_negated, is_any, is_similar: false };
+                self.like(if matches!(written, Syntax::Like { .. }) { "~~" } else { "~~*" }, &like, "like_escape")
+            }
+            Syntax::SimilarTo { negated, expr, pattern, escape_char } => {
+                let (escape, is_negated) = (escape_char.as_deref(), *negated);
+                let like = Like { value: expr, pattern, escape, is_negated, is_any: false, is_similar: true };
+                self.like("~", &like, "similar_to_escape")
+            }
+            other => self.call_form(other),
+        }
+    }
+
+    fn call_form(&mut self, written: &Syntax) -> Result<Expr> {
+        const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
+        match written {
+            Syntax::AtTimeZone { timestamp, time_zone } => {
+                self.of_operands("timezone", &[Some(time_zone), Some(timestamp)])
+            }
+            Syntax::Extract { field, expr, .. } => self.extract(field, expr),
+            Syntax::Ceil { expr, field } if *field == WHOLE => self.of_operands("ceil", &[Some(expr)]),
+            Syntax::Floor { expr, field } if *field == WHOLE => self.of_operands("floor", &[Some(expr)]),
+            Syntax::Position { expr, r#in } => self.of_operands("position", &[Some(r#in), Some(expr)]),
+            Syntax::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+                let name = if *shorthand { "substr" } else { "substring" };
+                self.substring(name, expr, substring_from.as_deref(), substring_for.as_deref())
+            }
+            Syntax::Trim { trim_where, trim_what, expr, trim_characters } => {
+                let letters = trim_characters.iter().flatten().map(Some);
+                let operands: Vec<_> = [Some(expr.as_ref()), trim_what.as_deref()].into_iter().chain(letters).collect();
+                self.trim(trim_where.as_ref(), &operands)
+            }
+            Syntax::Overlay { expr, overlay_what, overlay_from, overlay_for } => self
+                .of_operands("overlay", &[Some(expr), Some(overlay_what), Some(overlay_from), overlay_for.as_deref()]),
+            Syntax::Wildcard(_) => Err(syntax("syntax error at or near \"*\"")),
+            other => Err(foreign_syntax(other)),
+        }
+    }
+
+    fn word(&mut self, word: &ast::Ident) -> Result<Expr> {
+        self.name(std::slice::from_ref(word)).or_else(|error| match word.value.to_ascii_lowercase().as_str() {
+            name if BARE.contains(&name) => self.built_in(name, Vec::new()),
+            "default" => Err(syntax("DEFAULT is not allowed in this context")),
+            _ => Err(error),
+        })
+    }
+
+    fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
+        let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
+        if COLLATIONS.contains(&name) {
+            return self.expr(value);
+        }
+        Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
+            .with_hint("Texts are ordered by their bytes, as with COLLATE \"C\"."))
+    }
+}
+
+/// The place of an expression that begins with a token of its own.
+fn own_place(written: &Syntax) -> Option<Place> {
+    match written {
+        Syntax::Identifier(name) => place_of(name.span),
+        Syntax::CompoundIdentifier(parts) => place_of(parts.first()?.span),
+        Syntax::Value(value) => place_of(value.span),
+        Syntax::Function(call) => place_of_name(&call.name),
+        Syntax::Case { case_token, .. } => place_of(case_token.0.span),
+        _ => None,
+    }
+}

@@ -1,0 +1,165 @@
+//! The relations of FROM: tables, views, CTEs and subqueries.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{self, TableFactor};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::{Name, object_name};
+use meridian_planner_syntax::spellings::is_only;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
+
+use super::clause::Clause;
+use super::errors::{foreign_syntax, place_of_name};
+use super::functions_in_from::Suffix;
+use super::scope::{Item, rename};
+use super::{Binder, Parameters};
+use crate::casts::{Context, is_allowed};
+use crate::catalog::{Found, View};
+use crate::tree::{Expr, From, Join, JoinKind, Query, Source};
+use crate::types::{Field, Type};
+use crate::{Result, deeper};
+
+impl Binder<'_> {
+    pub(super) fn from(&mut self, list: &[ast::TableWithJoins]) -> Result<()> {
+        let mut all: Option<From> = None;
+        for joined in list {
+            let first = self.level().items.len();
+            let right = self.joined(joined)?;
+            self.check_names(0, first)?;
+            all = Some(match all {
+                Some(left) => From::Join(Box::new(Join { kind: JoinKind::Inner, left, right, condition: None })),
+                None => right,
+            });
+        }
+        self.level().query.from = all;
+        Ok(())
+    }
+
+    pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<From> {
+        Ok(From::Relation(match factor {
+            TableFactor::Table {
+                name,
+                args: Some(ast::TableFunctionArgs { args, .. }),
+                alias,
+                with_ordinality,
+                ..
+            }
+            | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+                self.function_in_from(name, args, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
+            }
+            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
+                self.unnest_in_from(array_exprs, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
+            }
+            TableFactor::Table { name, alias, sample, .. } => {
+                let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
+                let (columns, source) = found.map_err(|error| error.at(place_of_name(name)))?;
+                self.add_relation(object_name(name)?.name, alias.as_ref(), columns, source)?
+            }
+            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+                let first = if *lateral { self.level().first_visible } else { usize::MAX };
+                let query = self.in_clause(Clause::FunctionInFrom, |binder| {
+                    binder.seeing(first, |binder| binder.query(subquery))
+                })?;
+                self.add_relation(String::new(), alias.as_ref(), query.columns(), Source::Query(Arc::new(query)))?
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                return self.nested_join(table_with_joins, alias.as_ref());
+            }
+            other => return Err(foreign_syntax(other)),
+        }))
+    }
+
+    /// An alias hides the relations within a join.
+    fn nested_join(&mut self, joined: &ast::TableWithJoins, alias: Option<&ast::TableAlias>) -> Result<From> {
+        let first = self.level().items.len();
+        let from = deeper(|| self.joined(joined))?;
+        if alias.is_some() {
+            let items = &mut self.level().items;
+            let columns =
+                items.drain(first..).filter(|item| item.shows_columns).flat_map(|item| item.columns).collect();
+            let mut item = Item::new(None, columns);
+            rename(&mut item, alias)?;
+            items.push(item);
+        }
+        Ok(from)
+    }
+
+    fn named_relation(
+        &mut self,
+        name: &Name,
+        is_only: bool,
+        sample: Option<&ast::TableSampleKind>,
+    ) -> Result<(Vec<Field>, Source)> {
+        let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
+        let catalog = self.catalog;
+        let found = match cte {
+            Some(found) => found,
+            None => match catalog.relation(name)? {
+                Found::View(view) => self.view(view)?,
+                Found::Table(table) => {
+                    let sample = sample.map(|sample| self.sample(sample)).transpose()?;
+                    return Ok((table.columns.clone(), Source::Table { table, is_only, sample }));
+                }
+            },
+        };
+        let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
+        if sample.is_some() { Err(SqlError::new(WRONG_OBJECT_TYPE, message)) } else { Ok(found) }
+    }
+
+    /// The percentage of TABLESAMPLE. Both methods draw single rows.
+    fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Expr> {
+        let (ast::TableSampleKind::BeforeTableAlias(sample) | ast::TableSampleKind::AfterTableAlias(sample)) = sample;
+        if sample.seed.is_some() {
+            return Err(SqlError::unsupported("TABLESAMPLE with REPEATABLE is not supported"));
+        }
+        let Some(quantity) = sample.quantity.as_ref().filter(|of| of.unit.is_none() && sample.name.is_some()) else {
+            return Err(foreign_syntax(sample));
+        };
+        let percent = self.seeing(usize::MAX, |binder| binder.expr(&quantity.value))?;
+        self.argument_of(percent, &Type::Float8, "TABLESAMPLE")
+    }
+
+    /// A view's columns keep the types that they had at CREATE.
+    fn view(&mut self, view: View<'_>) -> Result<(Vec<Field>, Source)> {
+        let query = self.query_of_view(&view)?;
+        let column = |(declared, found): (Field, Field)| {
+            let is_kept = is_allowed(&found.of, &declared.of, Context::Assignment) && !is_held_as(&found, &declared);
+            if is_kept { Field { typmod: None, ..declared } } else { Field { name: declared.name, ..found } }
+        };
+        let columns: Vec<Field> = view.columns.into_iter().zip(query.columns()).map(column).collect();
+        let level = self.level();
+        level.query.volatility = level.query.volatility.max(query.volatility);
+        let names = columns.iter().map(|column| column.name.clone()).collect();
+        Ok((columns, Source::View { name: view.name, names, query }))
+    }
+
+    fn query_of_view(&mut self, view: &View<'_>) -> Result<Arc<Query>> {
+        let key = (view.name.schema.clone(), view.name.name.clone());
+        match self.views.insert(key.clone(), None) {
+            Some(Some(query)) => return Ok(self.keep_view(key, query)),
+            Some(None) => {
+                let message = format!("infinite recursion detected in rules for relation \"{}\"", view.name.name);
+                return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+            }
+            None => {}
+        }
+        let (tree, mut parameters) = (parse_query_text(&view.query)?, Parameters::default());
+        let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
+        inner.views = std::mem::take(&mut self.views);
+        let query = inner.query(&tree);
+        self.views = inner.views;
+        Ok(self.keep_view(key, Arc::new(query.map_err(SqlError::without_place)?)))
+    }
+
+    fn keep_view(&mut self, key: (Option<String>, String), query: Arc<Query>) -> Arc<Query> {
+        self.views.insert(key, Some(Arc::clone(&query)));
+        query
+    }
+}
+
+/// Whether the catalog's type for a view's column describes what its query gives. It knows only the types of tables.
+fn is_held_as(found: &Field, declared: &Field) -> bool {
+    let is_plain = !matches!(found.of.innermost(), Type::Catalog(_) | Type::Enum(_) | Type::Record(_));
+    !is_plain || found.of == declared.of || (found.of.is_string() && declared.of.is_string())
+}

@@ -1,0 +1,128 @@
+//! Functions in FROM. They may name the relations before them, with or without the word LATERAL.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::{identifier, object_name};
+use meridian_planner_syntax::trees::parse_query_text;
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::{place_of_name, syntax};
+use super::keyword_calls::keyword_of;
+use crate::Result;
+use crate::registry::{Implementation, Kind};
+use crate::tree::{Expr, Node, Source};
+use crate::types::{Field, Type};
+
+/// The clauses after a function in FROM.
+#[derive(Clone, Copy)]
+pub(super) struct Suffix<'a> {
+    pub alias: Option<&'a ast::TableAlias>,
+    pub with_ordinality: bool,
+}
+
+impl Binder<'_> {
+    pub(super) fn function_in_from(
+        &mut self,
+        name: &ast::ObjectName,
+        args: &[ast::FunctionArg],
+        suffix: Suffix<'_>,
+    ) -> Result<usize> {
+        let plain: Option<Vec<_>> = args
+            .iter()
+            .map(|of| if let (None, Ok(value)) = super::calls::named(of) { Some(value.clone()) } else { None })
+            .collect();
+        if let Some(arrays) = plain.filter(|all| all.len() > 1 && keyword_of(name).is_some_and(|word| word == "unnest"))
+        {
+            return self.unnest_in_from(&arrays, suffix);
+        }
+        let list = ast::FunctionArgumentList { duplicate_treatment: None, args: args.to_vec(), clauses: Vec::new() };
+        let written = ast::Function {
+            name: name.clone(),
+            uses_odbc_syntax: false,
+            parameters: ast::FunctionArguments::None,
+            args: ast::FunctionArguments::List(list),
+            within_group: Vec::new(),
+            filter: None,
+            null_treatment: None,
+            over: None,
+        };
+        let call = self.in_clause(Clause::FunctionInFrom, |binder| match binder.keyword_call(&written)? {
+            Some(value) => binder.known(value),
+            None => binder.arguments(args).and_then(|arguments| binder.call(name, arguments)),
+        });
+        let call = call.and_then(|call| self.checked(call)).map_err(|error| error.at(place_of_name(name)))?;
+        self.add_functions(object_name(name)?.name, vec![call], suffix)
+    }
+
+    /// `unnest(a, b)` is one call for each array.
+    pub(super) fn unnest_in_from(&mut self, arrays: &[ast::Expr], suffix: Suffix<'_>) -> Result<usize> {
+        let calls = self.in_clause(Clause::FunctionInFrom, |binder| {
+            arrays.iter().map(|array| binder.of_operands("unnest", &[Some(array)])).collect()
+        })?;
+        self.add_functions("unnest".to_owned(), calls, suffix)
+    }
+
+    fn checked(&mut self, call: Expr) -> Result<Expr> {
+        match &call.node {
+            Node::Call(of) if of.function.kind == Kind::Scalar && of.function.returns_set => {
+                self.check_conditions(&of.function).map(|()| call)
+            }
+            Node::Call(of) if !matches!(of.function.kind, Kind::Scalar | Kind::Procedure) => {
+                let message = "aggregate functions are not allowed in functions in FROM";
+                Err(SqlError::new(meridian_proto::sqlstate::GROUPING_ERROR, message))
+            }
+            _ => self.plain_call(call),
+        }
+    }
+
+    fn add_functions(&mut self, name: String, mut calls: Vec<Expr>, suffix: Suffix<'_>) -> Result<usize> {
+        if let [Expr { node: Node::Call(call), .. }] = calls.as_slice()
+            && let Implementation::Query(text) = call.function.implementation
+        {
+            let text = match suffix.with_ordinality {
+                true => format!("SELECT *, row_number() OVER () AS ordinality FROM ({text}) listed"),
+                false => text.to_owned(),
+            };
+            let tree = parse_query_text(&text)?;
+            let query = self.seeing(usize::MAX, |binder| binder.query(&tree)).map_err(SqlError::without_place)?;
+            return self.add_relation(name, suffix.alias, query.columns(), Source::Query(Arc::new(query)));
+        }
+        if let [call] = calls.as_mut_slice() {
+            self.define_columns(call, suffix.alias)?;
+        }
+        let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.of, Type::Record(_)));
+        let own_name = suffix.alias.filter(|_| is_scalar).map_or_else(|| name.clone(), |alias| identifier(&alias.name));
+        let mut columns = Vec::new();
+        for call in &calls {
+            match (&call.of, &call.node) {
+                (Type::Record(record), _) => columns.extend(record.fields.iter().cloned()),
+                (_, Node::Call(of)) => columns.push(call.field(of.function.result_name.as_ref().unwrap_or(&own_name))),
+                _ => columns.push(call.field(&own_name)),
+            }
+        }
+        columns.extend(suffix.with_ordinality.then(|| Field::new("ordinality", Type::Int8)));
+        let source = Source::Functions { calls, with_ordinality: suffix.with_ordinality };
+        let index = self.add_relation(name, suffix.alias, columns, source)?;
+        self.level().items.last_mut().into_iter().for_each(|item| item.is_scalar = is_scalar);
+        Ok(index)
+    }
+
+    /// Gives a function that returns any record the columns of `AS t(a int, b text)`.
+    fn define_columns(&mut self, call: &mut Expr, alias: Option<&ast::TableAlias>) -> Result<()> {
+        let defined = alias.iter().flat_map(|alias| &alias.columns).filter_map(|column| {
+            let of = self.type_name(column.data_type.as_ref()?);
+            Some(of.map(|of| Field { name: identifier(&column.name), ..of }))
+        });
+        let fields = defined.collect::<Result<Vec<_>>>()?;
+        if matches!(&call.of, Type::Record(record) if record.fields.is_empty()) {
+            if fields.is_empty() {
+                return Err(syntax("a column definition list is required for functions returning \"record\""));
+            }
+            call.of = Type::record(fields);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Joins, and the columns that USING and NATURAL merge.
+
+use datafusion::sql::sqlparser::ast::{self, JoinConstraint, JoinOperator};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::spellings::USING_ALIAS;
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DUPLICATE_COLUMN, UNDEFINED_COLUMN};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::foreign_syntax;
+use super::operators::and;
+use super::scope::Item;
+use crate::Result;
+use crate::tree::{Choice, Expr, From, Join, JoinKind, Node};
+
+type Columns = Vec<(String, Expr)>;
+
+impl Binder<'_> {
+    pub(super) fn joined(&mut self, joined: &ast::TableWithJoins) -> Result<From> {
+        let first = self.level().items.len();
+        let mut left = self.factor(&joined.relation)?;
+        for join in &joined.joins {
+            left = self.join(left, first, join)?;
+        }
+        Ok(left)
+    }
+
+    /// `first` is the first item of the left side.
+    fn join(&mut self, left: From, first: usize, join: &ast::Join) -> Result<From> {
+        let (mut kind, constraint) = kind_of(join)?;
+        let middle = self.level().items.len();
+        let forbid = |binder: &mut Self, is_forbidden: bool| {
+            binder.level().items[first..middle].iter_mut().for_each(|item| item.is_forbidden = is_forbidden);
+        };
+        forbid(self, matches!(kind, JoinKind::Right | JoinKind::Full));
+        let right = self.factor(&join.relation)?;
+        forbid(self, false);
+        self.check_names(first, middle)?;
+        let mut on = |written| self.seeing(first, |binder| binder.condition(written, Clause::JoinCondition));
+        if let JoinOperator::AsOf { match_condition, .. } = &join.join_operator {
+            kind = JoinKind::AsOf(on(match_condition)?);
+        }
+        let condition = match constraint {
+            JoinConstraint::None => None,
+            JoinConstraint::On(written) => Some(on(written)?),
+            JoinConstraint::Using(names) => self.merge(&kind, [first, middle], Some(names))?,
+            JoinConstraint::Natural => self.merge(&kind, [first, middle], None)?,
+        };
+        match kind {
+            JoinKind::LeftSemi | JoinKind::LeftAnti => self.keep_side(first..middle, first),
+            JoinKind::RightSemi | JoinKind::RightAnti => self.keep_side(middle..usize::MAX, first),
+            _ => {}
+        }
+        Ok(From::Join(Box::new(Join { kind, left, right, condition })))
+    }
+
+    /// A semi or anti join shows the relations of one side only.
+    fn keep_side(&mut self, kept: std::ops::Range<usize>, first: usize) {
+        let mut places = 0..;
+        self.level().items.retain(|_| places.next().is_some_and(|place| place < first || kept.contains(&place)));
+    }
+
+    /// Adds the item of a join with USING, or of a NATURAL one without `names`. Returns the join's condition.
+    fn merge(
+        &mut self,
+        kind: &JoinKind,
+        [first, middle]: [usize; 2],
+        names: Option<&Vec<ast::ObjectName>>,
+    ) -> Result<Option<Expr>> {
+        let items = &self.level().items;
+        let (mut left, mut right) = (shown(&items[first..middle]), shown(&items[middle..]));
+        let (names, alias) = match names {
+            Some(names) => listed(names)?,
+            None => {
+                let common = left.iter().filter(|(name, _)| right.iter().any(|(other, _)| other == name));
+                (common.map(|(name, _)| name.clone()).collect(), None)
+            }
+        };
+        let (mut merged, mut terms) = (Columns::new(), Vec::new());
+        for name in names {
+            let (mut of_left, mut of_right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
+            terms.push(self.operator("=", vec![of_left.clone(), of_right.clone()])?);
+            let is_left_exact = |common: &crate::types::Field, left: &Expr| {
+                left.of == common.of && !matches!(left.node, Node::Cast(..))
+            };
+            let common = self.unify(&mut [&mut of_left, &mut of_right], "JOIN/USING")?;
+            merged.push((
+                name,
+                match kind {
+                    JoinKind::Inner if !is_left_exact(&common, &of_left) && is_left_exact(&common, &of_right) => {
+                        of_right
+                    }
+                    JoinKind::Right => of_right,
+                    JoinKind::Full => {
+                        let either = Node::Choice(Choice::Coalesce, vec![of_left, of_right]);
+                        Expr { typmod: common.typmod, ..Expr::new(either, common.of) }
+                    }
+                    _ => of_left,
+                },
+            ));
+        }
+        if !matches!(kind, JoinKind::LeftSemi | JoinKind::LeftAnti | JoinKind::RightSemi | JoinKind::RightAnti) {
+            let items = &mut self.level().items;
+            items[first..].iter_mut().for_each(|item| item.shows_columns = false);
+            items.extend(alias.map(|alias| Item { shows_columns: false, ..Item::new(Some(alias), merged.clone()) }));
+            items.push(Item::new(None, [merged, left, right].concat()));
+        }
+        Ok((!terms.is_empty()).then(|| and(terms)))
+    }
+}
+
+fn kind_of(join: &ast::Join) -> Result<(JoinKind, &JoinConstraint)> {
+    Ok(match &join.join_operator {
+        JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => (JoinKind::Inner, on),
+        JoinOperator::Left(on) | JoinOperator::LeftOuter(on) | JoinOperator::AsOf { constraint: on, .. } => {
+            (JoinKind::Left, on)
+        }
+        JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (JoinKind::Right, on),
+        JoinOperator::FullOuter(on) => (JoinKind::Full, on),
+        JoinOperator::Semi(on) | JoinOperator::LeftSemi(on) => (JoinKind::LeftSemi, on),
+        JoinOperator::Anti(on) | JoinOperator::LeftAnti(on) => (JoinKind::LeftAnti, on),
+        JoinOperator::RightSemi(on) => (JoinKind::RightSemi, on),
+        JoinOperator::RightAnti(on) => (JoinKind::RightAnti, on),
+        _ => return Err(foreign_syntax(join)),
+    })
+}
+
+fn shown(items: &[Item]) -> Columns {
+    items.iter().filter(|item| item.shows_columns).flat_map(|item| item.columns.iter().cloned()).collect()
+}
+
+/// The columns of USING, and its alias.
+fn listed(written: &[ast::ObjectName]) -> Result<(Vec<String>, Option<String>)> {
+    let (mut names, mut alias) = (Vec::new(), None);
+    for name in written {
+        let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(identifier)).collect();
+        match parts.as_slice() {
+            [mark, name] if mark == USING_ALIAS => alias = Some(name.clone()),
+            [name] if names.contains(name) => {
+                let message = format!("column name \"{name}\" appears more than once in USING clause");
+                return Err(SqlError::new(DUPLICATE_COLUMN, message));
+            }
+            [name] => names.push(name.clone()),
+            _ => return Err(super::errors::syntax("syntax error at or near \".\"")),
+        }
+    }
+    Ok((names, alias))
+}
+
+fn take(columns: &mut Columns, name: &str, side: &str) -> Result<Expr> {
+    let mut found = (0..columns.len()).filter(|at| columns[*at].0 == name);
+    match (found.next(), found.next()) {
+        (Some(at), None) => Ok(columns.remove(at).1),
+        (Some(_), Some(_)) => {
+            let message = format!("common column name \"{name}\" appears more than once in {side} table");
+            Err(SqlError::new(AMBIGUOUS_COLUMN, message))
+        }
+        (None, _) => {
+            let message = format!("column \"{name}\" specified in USING clause does not exist in {side} table");
+            Err(SqlError::new(UNDEFINED_COLUMN, message))
+        }
+    }
+}

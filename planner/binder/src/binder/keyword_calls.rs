@@ -1,0 +1,136 @@
+//! Forms that look like calls but belong to the grammar, such as COALESCE, ROW and SUBSTRING(... FROM ...).
+
+use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
+use meridian_planner_syntax::types::kept_digits;
+use meridian_proto::modifier::Modifier;
+
+use super::Binder;
+use super::calls::named;
+use super::errors::syntax;
+use super::literals::{integer, literal};
+use crate::Result;
+use crate::tree::{Choice, Expr, Node, Sublink};
+use crate::types::{Field, Type, Typmod};
+
+/// Functions that are called without parentheses, and that sqlparser takes for columns.
+pub(super) const BARE: [&str; 2] = ["current_role", "current_schema"];
+
+/// The word of a name that has neither a schema nor quotes.
+pub(super) fn keyword_of(name: &ast::ObjectName) -> Option<String> {
+    let [word] = name.0.as_slice() else { return None };
+    word.as_ident().filter(|word| word.quote_style.is_none()).map(|word| word.value.to_ascii_lowercase())
+}
+
+impl Binder<'_> {
+    /// `None` if the call is one of an ordinary function.
+    pub(super) fn keyword_call(&mut self, call: &ast::Function) -> Result<Option<Expr>> {
+        // Released versions also take these words with the schema `pg_catalog`.
+        let Some(word) = meridian_planner_syntax::calls::function_name(&call.name) else { return Ok(None) };
+        let list = match &call.args {
+            FunctionArguments::Subquery(query) if word == "array" => {
+                return self.sublink(Sublink::Array, query).map(Some);
+            }
+            FunctionArguments::List(list) => list.args.as_slice(),
+            _ => return Ok(None),
+        };
+        let plain = || {
+            let value = |argument| if let (None, Ok(value)) = named(argument) { Some(value) } else { None };
+            list.iter().map(value).collect::<Option<Vec<_>>>().ok_or_else(|| syntax(format!("syntax error in {call}")))
+        };
+        Ok(Some(match word.as_str() {
+            "coalesce" => self.choice(Choice::Coalesce, &plain()?)?,
+            "greatest" => self.choice(Choice::Greatest, &plain()?)?,
+            "least" => self.choice(Choice::Least, &plain()?)?,
+            "nullif" => self.choice(Choice::NullIf, &plain()?)?,
+            "grouping" => self.grouping(&plain()?)?,
+            "row" if keyword_of(&call.name).is_some() => self.row_of_arguments(list)?,
+            "current_timestamp" | "localtimestamp" | "localtime" if list.len() == 1 => {
+                self.rounded_clock(&word, plain()?[0])?
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn row_of_arguments(&mut self, list: &[ast::FunctionArg]) -> Result<Expr> {
+        let mut values = Vec::new();
+        for argument in list {
+            match named(argument) {
+                (None, Ok(value)) => values.extend(self.expanded(value)?),
+                (None, Err(FunctionArgExpr::QualifiedWildcard(table))) => {
+                    values.extend(self.wildcard(table)?.into_iter().map(|(_, value)| value));
+                }
+                _ => return Err(syntax(format!("syntax error at or near \"{argument}\""))),
+            }
+        }
+        Ok(self.row(values))
+    }
+
+    /// `current_timestamp(3)`
+    fn rounded_clock(&mut self, name: &str, digits: &ast::Expr) -> Result<Expr> {
+        let count = digits.to_string().parse().map_err(|_| syntax(format!("syntax error at or near \"{digits}\"")))?;
+        let clock = self.built_in(name, Vec::new())?;
+        let typmod = Some(Typmod::Time(Modifier::Digits(kept_digits(count))));
+        let to = Field { typmod, ..clock.field("") };
+        self.cast(clock, &to)
+    }
+
+    /// A built-in function of the operands that are there.
+    pub(super) fn of_operands(&mut self, name: &str, operands: &[Option<&ast::Expr>]) -> Result<Expr> {
+        let values = operands.iter().flatten().map(|value| self.expr(value)).collect::<Result<Vec<_>>>()?;
+        let place = values.first().and_then(|first| first.place);
+        Ok(Expr { place, ..self.built_in(name, values).map_err(|error| error.at(place))? })
+    }
+
+    pub(super) fn extract(&mut self, field: &ast::DateTimeField, value: &ast::Expr) -> Result<Expr> {
+        let unit = match field {
+            ast::DateTimeField::Custom(name) => name.value.to_lowercase(),
+            other => other.to_string().to_lowercase(),
+        };
+        let value = self.expr(value)?;
+        self.built_in("extract", vec![literal(unit), value])
+    }
+
+    pub(super) fn substring(
+        &mut self,
+        name: &str,
+        text: &ast::Expr,
+        from: Option<&ast::Expr>,
+        count: Option<&ast::Expr>,
+    ) -> Result<Expr> {
+        let (None, Some(count)) = (from, count) else { return self.of_operands(name, &[Some(text), from, count]) };
+        let (text, count) = (self.expr(text)?, self.expr(count)?);
+        let count = self.cast(count, &integer(0).field(""))?;
+        self.built_in(name, vec![text, integer(1), count])
+    }
+
+    pub(super) fn trim(&mut self, side: Option<&TrimWhereField>, operands: &[Option<&ast::Expr>]) -> Result<Expr> {
+        let name = match side {
+            Some(TrimWhereField::Leading) => "ltrim",
+            Some(TrimWhereField::Trailing) => "rtrim",
+            _ => "btrim",
+        };
+        self.of_operands(name, operands)
+    }
+
+    pub(super) fn written_cast(
+        &mut self,
+        kind: &ast::CastKind,
+        value: &ast::Expr,
+        name: &ast::DataType,
+    ) -> Result<Expr> {
+        let to = self.type_name(name)?;
+        let value = match (value, &to.of) {
+            (ast::Expr::Array(array), Type::Array(element)) => {
+                return self.array(&array.elem, Some(&Field { of: element.as_ref().clone(), ..to.clone() }));
+            }
+            _ => self.expr(value)?,
+        };
+        match (kind, &to.of, &value.of) {
+            (_, Type::Record(any), Type::Record(_)) if any.fields.is_empty() => Ok(value),
+            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => {
+                Ok(Expr { typmod: to.typmod, ..Expr::new(Node::TryCast(Box::new(self.known(value)?)), to.of) })
+            }
+            _ => self.cast(value, &to),
+        }
+    }
+}

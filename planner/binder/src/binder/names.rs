@@ -1,0 +1,221 @@
+//! Finds the column or the relation that a name means. The innermost level that has the name decides, also if the name
+//! is ambiguous there.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::Ident;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
+};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::syntax;
+use super::literals::literal;
+use super::scope::Item;
+use crate::Result;
+use crate::tree::{ColumnRef, Expr, Node, Source};
+use crate::types::{Field, OID, Record, Type};
+
+const TABLE_OID: &str = "tableoid";
+
+/// An item, by the levels up and its index.
+pub(super) type ItemRef = (usize, usize);
+
+impl Binder<'_> {
+    pub(super) fn name(&mut self, parts: &[Ident]) -> Result<Expr> {
+        let names: Vec<String> = parts.iter().map(identifier).collect();
+        let Some((column, relation)) = names.split_last() else { return Err(syntax("a name is empty")) };
+        if relation.is_empty() {
+            return self.bare_name(column);
+        }
+        let found = match self.find_item(relation) {
+            Ok(found) => found,
+            // DataFusion reads `column.field` without parentheses.
+            Err(error) => {
+                let record = self.name(&parts[..parts.len() - 1]).map_err(|_| error.clone())?;
+                return if matches!(record.of, Type::Record(_)) { self.field(record, column) } else { Err(error) };
+            }
+        };
+        if let Some(value) = column_of(std::slice::from_ref(self.item(found)), column, false)? {
+            return Ok(lifted(value.clone(), found.0));
+        }
+        let missing = || {
+            SqlError::new(UNDEFINED_COLUMN, format!("column {}.{column} does not exist", relation[relation.len() - 1]))
+        };
+        if column == TABLE_OID { self.table_oid(found)?.ok_or_else(missing) } else { Err(missing()) }
+    }
+
+    fn bare_name(&mut self, name: &str) -> Result<Expr> {
+        for (up, level) in self.levels.iter().rev().enumerate() {
+            if let Some(value) = column_of(level.visible(), name, true)? {
+                return Ok(lifted(value.clone(), up));
+            }
+        }
+        if let Ok(found) = self.find_item(&[name.to_owned()]) {
+            return Ok(self.whole_row(found));
+        }
+        let last = self.level().items.len().checked_sub(1).filter(|_| name == TABLE_OID);
+        if let Some(oid) = last.map(|last| self.table_oid((0, last))).transpose()?.flatten() {
+            return Ok(oid);
+        }
+        self.alias(name).ok_or_else(|| self.no_column(name))
+    }
+
+    /// Released versions know the names of the select list within the expressions of the clauses after it.
+    fn alias(&mut self, name: &str) -> Option<Expr> {
+        let level = self.level();
+        let sees_names = matches!(level.clause, Clause::GroupBy | Clause::Having | Clause::Qualify | Clause::OrderBy);
+        let position = level.query.names.iter().position(|known| known == name).filter(|_| sees_names)?;
+        let target = &level.query.targets[position];
+        let is_late = |part: &Expr, _| matches!(part.node, Node::Window(_) | Node::Aggregate { .. });
+        let is_refused = (level.within.is_some() || level.clause == Clause::GroupBy) && target.any(&mut { is_late });
+        (!is_refused).then(|| target.clone())
+    }
+
+    fn no_column(&self, name: &str) -> SqlError {
+        if self.levels.last().is_some_and(|level| level.clause == Clause::Default) {
+            return SqlError::unsupported("cannot use column reference in DEFAULT expression");
+        }
+        let error = SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
+        let mut all = self.levels.iter().rev().flat_map(|level| &level.items);
+        match all.find_map(|item| item.name.as_ref().filter(|_| item.columns.iter().any(|(known, _)| known == name))) {
+            Some(table) => error.with_hint(format!(
+                "There is a column named \"{name}\" in table \"{table}\", but it cannot be referenced from this part \
+                 of the query."
+            )),
+            None => error,
+        }
+    }
+
+    /// Whether the level at hand shows a column of this name.
+    pub(super) fn has_column(&mut self, name: &str) -> Result<bool> {
+        Ok(column_of(self.level().visible(), name, true)?.is_some())
+    }
+
+    pub(super) fn item(&self, (up, index): ItemRef) -> &Item {
+        &self.levels[self.levels.len() - 1 - up].items[index]
+    }
+
+    /// The item of `table`, `schema.table` or `database.schema.table`.
+    pub(super) fn find_item(&self, names: &[String]) -> Result<ItemRef> {
+        let (schema, name) = match names {
+            [name] => (None, name),
+            [schema, name] | [_, schema, name] => (Some(schema), name),
+            _ => return Err(syntax(format!("improper qualified name (too many dotted names): {}", names.join(".")))),
+        };
+        let is_it =
+            |item: &Item| item.name.as_ref() == Some(name) && (schema.is_none() || item.schema.as_ref() == schema);
+        for (up, level) in self.levels.iter().rev().enumerate() {
+            let mut found = level.items.iter().enumerate().skip(level.first_visible).filter(|(_, item)| is_it(item));
+            match (found.next(), found.next()) {
+                (Some((_, item)), None) if item.is_forbidden => return Err(forbidden(item)),
+                (Some((index, _)), None) => return Ok((up, index)),
+                (Some(_), Some(_)) => {
+                    return Err(SqlError::new(AMBIGUOUS_ALIAS, format!("table reference \"{name}\" is ambiguous")));
+                }
+                (None, _) => {}
+            }
+        }
+        Err(self.no_item(name))
+    }
+
+    fn no_item(&self, name: &str) -> SqlError {
+        let invalid = format!("invalid reference to FROM-clause entry for table \"{name}\"");
+        for relation in self.levels.iter().rev().flat_map(|level| &level.query.relations) {
+            if relation.alias == name {
+                return SqlError::new(UNDEFINED_TABLE, invalid).with_hint(format!(
+                    "There is an entry for table \"{name}\", but it cannot be referenced from this part of the query."
+                ));
+            }
+            if matches!(&relation.source, Source::Table { table, .. } if table.name.name == name) {
+                let hint = format!("Perhaps you meant to reference the table alias \"{}\".", relation.alias);
+                return SqlError::new(UNDEFINED_TABLE, invalid).with_hint(hint);
+            }
+        }
+        SqlError::new(UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{name}\""))
+    }
+
+    /// The columns of `t.*`.
+    pub(super) fn columns_of(&self, found: ItemRef) -> Vec<(String, Expr)> {
+        self.item(found).columns.iter().map(|(name, value)| (name.clone(), lifted(value.clone(), found.0))).collect()
+    }
+
+    pub(super) fn whole_row(&mut self, found: ItemRef) -> Expr {
+        let (mut columns, item) = (self.columns_of(found), self.item(found));
+        if item.is_scalar && columns.len() == 1 {
+            return columns.remove(0).1;
+        }
+        let (mut name, mut marker) = (None, None);
+        if let Some(relation) = item.relation {
+            let at = self.levels.len() - 1 - found.0;
+            let of = &mut self.levels[at].query.relations[relation];
+            of.has_marker = true;
+            let column = ColumnRef { up: found.0, relation, position: of.columns.len() };
+            marker = Some(Box::new(Expr::new(Node::Column(column), Type::Bool)));
+            name = match &of.source {
+                Source::Table { table, .. } => Some(table.name.clone()),
+                Source::View { name, .. } => Some(name.clone()),
+                _ => None,
+            };
+        }
+        let fields = columns.iter().map(|(name, value)| value.field(name)).collect();
+        let node = Node::Row { fields: columns.into_iter().map(|(_, value)| value).collect(), marker };
+        Expr::new(node, Type::Record(Arc::new(Record { name, fields })))
+    }
+
+    fn table_oid(&mut self, found: ItemRef) -> Result<Option<Expr>> {
+        let relations = &self.levels[self.levels.len() - 1 - found.0].query.relations;
+        let Some(Source::Table { table, .. }) = self.item(found).relation.map(|index| &relations[index].source) else {
+            return Ok(None);
+        };
+        // The rows of a hypertable would have the OIDs of their chunks.
+        if table.is_hypertable {
+            return Err(SqlError::unsupported("the column tableoid of a hypertable is not supported"));
+        }
+        let parts: Vec<_> =
+            table.name.schema.iter().chain([&table.name.name]).map(|part| quote_identifier(part)).collect();
+        let class = self.cast(literal(parts.join(".")), &Field::new("", Type::Catalog(CatalogType::Regclass)))?;
+        self.cast(class, &Field::new("", OID)).map(Some)
+    }
+}
+
+/// The column of this name among items. A bare name finds only the columns that are shown.
+pub(super) fn column_of<'a>(items: &'a [Item], name: &str, is_bare: bool) -> Result<Option<&'a Expr>> {
+    let mut found = None;
+    for item in items.iter().filter(|item| item.shows_columns || !is_bare) {
+        for (_, value) in item.columns.iter().filter(|(known, _)| known == name) {
+            if item.is_forbidden {
+                return Err(forbidden(item));
+            }
+            if found.replace(value).is_some() {
+                return Err(SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous")));
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn forbidden(item: &Item) -> SqlError {
+    let name = item.name.as_deref().unwrap_or("unnamed_join");
+    SqlError::new(INVALID_COLUMN_REFERENCE, format!("invalid reference to FROM-clause entry for table \"{name}\""))
+        .with_detail("The combining JOIN type must be INNER or LEFT for a LATERAL reference.")
+}
+
+/// An item's column as a level `up` below it sees it. The merged column of a join may have casts and a COALESCE.
+fn lifted(mut value: Expr, up: usize) -> Expr {
+    fn lift(value: &mut Expr, up: usize) {
+        match &mut value.node {
+            Node::Column(column) => column.up += up,
+            Node::Cast(inner, _) => lift(inner, up),
+            Node::Choice(_, sides) => sides.iter_mut().for_each(|side| lift(side, up)),
+            _ => {}
+        }
+    }
+    lift(&mut value, up);
+    value
+}

@@ -1,0 +1,198 @@
+//! Operators, also between rows and with ANY or ALL of an array.
+
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+
+use super::Binder;
+use super::errors::{before, no_operator, syntax};
+use crate::Result;
+use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
+use crate::registry::{self, Comparison};
+use crate::tree::{Call, Expr, Node};
+use crate::types::Type;
+
+/// Operators of PostgreSQL for types that we lack, or for forms of ours that are missing.
+const MISSING: [&str; 2] = ["@?", "@@"];
+
+impl Binder<'_> {
+    pub(super) fn binary(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Expr> {
+        match op {
+            BinaryOperator::And | BinaryOperator::Or => return self.junction(left, op, right),
+            BinaryOperator::Overlaps => return self.overlaps(left, right),
+            BinaryOperator::Spaceship => return self.is_distinct(left, right).map(not),
+            _ => {}
+        }
+        let symbol = symbol_of(op);
+        let left = self.expr(left)?;
+        let right = match (&left.node, Comparison::parse(&symbol)) {
+            (Node::Row { marker: None, .. }, Some(_)) => self.row_or_value(right)?,
+            _ => self.expr(right)?,
+        };
+        self.operate(&symbol, left, right)
+    }
+
+    pub(super) fn operate(&mut self, symbol: &str, left: Expr, right: Expr) -> Result<Expr> {
+        match Comparison::parse(symbol) {
+            Some(comparison) if are_rows(&left, &right) => self.compare_rows(comparison, left, right),
+            _ => self.operator(symbol, vec![left, right]),
+        }
+    }
+
+    pub(super) fn unary(&mut self, op: UnaryOperator, operand: &ast::Expr) -> Result<Expr> {
+        if op == UnaryOperator::Minus
+            && let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = operand
+        {
+            let place = super::errors::place_of(*span)
+                .map(|place| meridian_planner_base::error::Place { is_before: true, ..place });
+            return Ok(Expr { place, ..self.number(&format!("-{digits}"))? });
+        }
+        let operand = self.expr(operand)?;
+        let place = before(&operand);
+        let applied = match op {
+            UnaryOperator::Not => not(self.boolean(operand, "NOT")?),
+            other => self.operator(&other.to_string(), vec![operand])?,
+        };
+        Ok(Expr { place, ..applied })
+    }
+
+    pub(super) fn operator(&mut self, symbol: &str, operands: Vec<Expr>) -> Result<Expr> {
+        let place = operands.first().and_then(|first| first.place);
+        let arguments = Arguments { values: operands, ..Arguments::default() };
+        let (candidate, instance) = resolve(symbol, &arguments)?;
+        Ok(Expr { place, ..self.apply(&candidate, instance, arguments)? })
+    }
+
+    /// The two operands converted to the one type in which they are compared.
+    pub(super) fn comparable(&mut self, symbol: &str, left: Expr, right: Expr) -> Result<[Expr; 2]> {
+        let of = compared_as(symbol, &left, &right)?;
+        Ok([self.implicit(left, &of)?, self.implicit(right, &of)?])
+    }
+
+    /// `(a, b) < (c, d)` compares field by field. A NULL makes it unknown unless an earlier field decides.
+    fn compare_rows(&mut self, comparison: Comparison, left: Expr, right: Expr) -> Result<Expr> {
+        let mut pairs = self.pairs(left, right)?;
+        if !comparison.orders() {
+            let terms = pairs.into_iter().map(|(left, right)| self.operate(comparison.symbol(), left, right));
+            let terms = terms.collect::<Result<_>>()?;
+            return Ok(if comparison == Comparison::Eq { and(terms) } else { or(terms) });
+        }
+        let strict = if matches!(comparison, Comparison::Lt | Comparison::LtEq) { "<" } else { ">" };
+        let (left, right) = pairs.pop().ok_or_else(|| SqlError::unsupported("cannot compare rows of zero length"))?;
+        let mut rest = self.operate(comparison.symbol(), left, right)?;
+        while let Some((left, right)) = pairs.pop() {
+            let decides = self.operate(strict, left.clone(), right.clone())?;
+            rest = or(vec![decides, and(vec![self.operate("=", left, right)?, rest])]);
+        }
+        Ok(rest)
+    }
+
+    pub(super) fn pairs(&mut self, left: Expr, right: Expr) -> Result<Vec<(Expr, Expr)>> {
+        let place = before(&right);
+        match (left.node, right.node) {
+            (Node::Row { fields: left, .. }, Node::Row { fields: right, .. }) if left.len() == right.len() => {
+                Ok(left.into_iter().zip(right).collect())
+            }
+            _ => Err(syntax("unequal number of entries in row expressions").at(place)),
+        }
+    }
+
+    /// `value op ANY (array)`, or ALL.
+    pub(super) fn quantified(&mut self, symbol: &str, value: Expr, array: Expr, is_all: bool) -> Result<Expr> {
+        let place = value.place;
+        let element = match &array.of {
+            Type::Unknown => Type::Unknown,
+            of if of.element().is_some() => of.innermost().clone(),
+            _ => {
+                let message = "op ANY/ALL (array) requires array on right side";
+                return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(before(&array)));
+            }
+        };
+        let element = Expr { place: array.place, ..Expr::new(Node::Literal(None), element) };
+        let arguments = Arguments { values: vec![value, element], ..Arguments::default() };
+        let (candidate, mut instance) = resolve(symbol, &arguments)?;
+        if instance.result != Type::Bool {
+            let message = "op ANY/ALL (array) requires operator to yield boolean";
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(before(&array)));
+        }
+        if Comparison::parse(symbol).is_some() {
+            instance.arguments = vec![compared_as(symbol, &arguments.values[0], &arguments.values[1])?; 2];
+        }
+        let Node::Call(mut call) = self.apply(&candidate, instance, arguments)?.node else {
+            return Err(SqlError::unsupported(format!("operator {symbol} cannot be used with ANY or ALL")));
+        };
+        let Call { arguments, .. } = &mut call;
+        let wanted = arguments[1].of.clone().array();
+        arguments[1] =
+            if *array.of.innermost() == *wanted.innermost() { array } else { self.implicit(array, &wanted)? };
+        Ok(Expr { place, ..Expr::new(Node::Quantified { call, is_all }, Type::Bool) })
+    }
+
+    /// `(start, end) OVERLAPS (start, end)`
+    fn overlaps(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Expr> {
+        let mut values = Vec::new();
+        for (side, name) in [(left, "left"), (right, "right")] {
+            match self.expr(side)?.node {
+                Node::Row { fields, .. } if fields.len() == 2 => values.extend(fields),
+                _ => return Err(syntax(format!("wrong number of parameters on {name} side of OVERLAPS expression"))),
+            }
+        }
+        self.built_in("overlaps", values)
+    }
+}
+
+/// The type to which a comparison converts both operands.
+pub(super) fn compared_as(symbol: &str, left: &Expr, right: &Expr) -> Result<Type> {
+    let typed = |of: &Expr| Expr { place: of.place, ..Expr::new(Node::Literal(None), of.of.clone()) };
+    let (_, instance) =
+        resolve(symbol, &Arguments { values: vec![typed(left), typed(right)], ..Arguments::default() })?;
+    Ok(crate::casts::common_type(&instance.arguments).unwrap_or(Type::Text))
+}
+
+fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, Instance)> {
+    let operators = registry::find(symbol);
+    let choice = match choose(operators, arguments, Casts::Strict) {
+        Choice::None => choose(operators, arguments, Casts::Lenient),
+        choice => choice,
+    };
+    match choice {
+        Choice::One(candidate, instance) => Ok((candidate, instance)),
+        _ if MISSING.contains(&symbol) => Err(SqlError::unsupported(format!("operator {symbol} is not supported"))),
+        choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several))),
+    }
+}
+
+pub(super) fn symbol_of(op: &BinaryOperator) -> String {
+    let symbol = match op {
+        BinaryOperator::PGCustomBinaryOperator(parts) => match parts.as_slice() {
+            [schema, symbol] if schema.eq_ignore_ascii_case("pg_catalog") => symbol.clone(),
+            parts => parts.join("."),
+        },
+        other => other.to_string(),
+    };
+    if symbol == "!=" { "<>".to_owned() } else { symbol }
+}
+
+/// Whether both values are written as rows. Other records are compared as wholes, with NULLs equal.
+pub(super) fn are_rows(left: &Expr, right: &Expr) -> bool {
+    matches!((&left.node, &right.node), (Node::Row { marker: None, .. }, Node::Row { marker: None, .. }))
+}
+
+pub(super) fn not(value: Expr) -> Expr {
+    Expr { place: value.place, ..Expr::new(Node::Not(Box::new(value)), Type::Bool) }
+}
+
+pub(super) fn and(terms: Vec<Expr>) -> Expr {
+    joined(terms, Node::And)
+}
+
+pub(super) fn or(terms: Vec<Expr>) -> Expr {
+    joined(terms, Node::Or)
+}
+
+fn joined(mut terms: Vec<Expr>, join: fn(Vec<Expr>) -> Node) -> Expr {
+    if terms.len() == 1 {
+        return terms.remove(0);
+    }
+    Expr { place: terms.first().and_then(|first| first.place), ..Expr::new(join(terms), Type::Bool) }
+}

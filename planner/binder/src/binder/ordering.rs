@@ -1,0 +1,170 @@
+//! ORDER BY, DISTINCT and LIMIT, and the names and numbers by which clauses refer to the select list.
+
+use datafusion::sql::sqlparser::ast::{self, LimitClause, OrderByKind, OrderBySort};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::{foreign_syntax, place_of, syntax};
+use super::literals::integer;
+use crate::Result;
+use crate::tree::{Distinct, Expr, Order};
+use crate::types::Type;
+
+impl Binder<'_> {
+    /// The target that a bare name or a number means. In GROUP BY a column of FROM comes before a target.
+    pub(super) fn target_named(&mut self, item: &ast::Expr, clause: Clause) -> Result<Option<usize>> {
+        match item {
+            ast::Expr::Nested(inner) => self.target_named(inner, clause),
+            ast::Expr::Identifier(written) => {
+                let (name, place) = (identifier(written), place_of(written.span));
+                if clause == Clause::GroupBy && self.has_column(&name).map_err(|error| error.at(place))? {
+                    return Ok(None);
+                }
+                let query = &self.level().query;
+                let mut found = (0..query.names.len()).filter(|at| query.names[*at] == name);
+                let Some(first) = found.next() else { return Ok(None) };
+                if found.any(|other| query.targets[other] != query.targets[first]) {
+                    return Err(
+                        SqlError::new(AMBIGUOUS_COLUMN, format!("{} \"{name}\" is ambiguous", clause.name())).at(place)
+                    );
+                }
+                Ok(Some(first))
+            }
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) => {
+                let Ok(number) = digits.parse::<usize>() else { return Ok(None) };
+                let message = format!("{} position {number} is not in select list", clause.name());
+                let position = number.checked_sub(1).filter(|at| *at < self.level().query.names.len());
+                position.map(Some).ok_or_else(|| SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(*span)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// A target that is sorted or grouped cannot wait for a type.
+    pub(super) fn known_target(&mut self, target: usize) -> Result<Expr> {
+        let value = self.level().query.targets[target].clone();
+        if value.is_null() {
+            return self.known(value);
+        }
+        let value = self.known(value)?;
+        self.level().query.targets[target] = value.clone();
+        Ok(value)
+    }
+
+    /// The target for a key of ORDER BY or DISTINCT ON. An expression that is not selected becomes a hidden target.
+    fn sort_target(&mut self, item: &ast::Expr) -> Result<usize> {
+        if let Some(target) = self.target_named(item, Clause::OrderBy)? {
+            return self.known_target(target).map(|_| target);
+        }
+        let value = self.in_clause(Clause::OrderBy, |binder| binder.expr(item))?;
+        let value = self.known(value)?;
+        let targets = &mut self.level().query.targets;
+        let target = targets.iter().position(|known| *known == value).unwrap_or(targets.len());
+        targets.extend((target == targets.len()).then_some(value));
+        Ok(target)
+    }
+
+    pub(super) fn order_by(&mut self, written: Option<&ast::OrderBy>) -> Result<()> {
+        let items = match written.map(|order| &order.kind) {
+            None => return Ok(()),
+            Some(OrderByKind::Expressions(items)) => items,
+            Some(OrderByKind::All(_)) => return Err(foreign_syntax(&"ORDER BY ALL")),
+        };
+        for item in items {
+            let order = order_of(self.sort_target(&item.expr)?, item)?;
+            let known = &mut self.level().query.order;
+            known.extend(known.iter().all(|earlier| earlier.by != order.by).then_some(order));
+        }
+        Ok(())
+    }
+
+    /// The order within an aggregate or a window, where names and numbers never mean targets.
+    pub(super) fn orders(&mut self, items: &[ast::OrderByExpr]) -> Result<Vec<Order<Expr>>> {
+        items.iter().map(|item| order_of(self.expr(&item.expr).and_then(|key| self.known(key))?, item)).collect()
+    }
+
+    /// Must follow [`Self::order_by`], whose first keys must be those of DISTINCT ON.
+    pub(super) fn distinct(&mut self, written: Option<&ast::Distinct>) -> Result<()> {
+        let refused = |message: &str, key: &Expr| Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(key.place));
+        let distinct = match written {
+            None | Some(ast::Distinct::All) => return Ok(()),
+            Some(ast::Distinct::Distinct) => {
+                let query = &self.level().query;
+                if let Some(hidden) = query.targets.get(query.names.len()) {
+                    return refused("for SELECT DISTINCT, ORDER BY expressions must appear in select list", hidden);
+                }
+                Distinct::All
+            }
+            Some(ast::Distinct::On(items)) => {
+                let mut keys = items.iter().map(|item| self.sort_target(item)).collect::<Result<Vec<_>>>()?;
+                let query = &self.level().query;
+                let is_same = |key: usize, other: usize| query.targets[key] == query.targets[other];
+                let is_key = |order: &&Order<usize>| keys.iter().any(|key| is_same(*key, order.by));
+                let mut sorted: Vec<usize> = query.order.iter().take_while(is_key).map(|order| order.by).collect();
+                keys.retain(|key| !sorted.iter().any(|known| is_same(*known, *key)));
+                if let Some(key) = keys.first().filter(|_| sorted.len() < query.order.len()) {
+                    let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
+                    return refused(message, &query.targets[*key]);
+                }
+                for key in keys {
+                    sorted.extend((!sorted.contains(&key)).then_some(key));
+                }
+                Distinct::On(sorted)
+            }
+        };
+        self.level().query.distinct = Some(distinct);
+        Ok(())
+    }
+
+    pub(super) fn limit(&mut self, clause: Option<&LimitClause>, fetch: Option<&ast::Fetch>) -> Result<()> {
+        let (limit, offset) = match clause {
+            None => (None, None),
+            Some(LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
+            }
+            Some(other) => return Err(foreign_syntax(other)),
+        };
+        let limit = match fetch {
+            Some(fetch) if fetch.percent => return Err(foreign_syntax(fetch)),
+            Some(ast::Fetch { quantity: None, .. }) => Some(self.implicit(integer(1), &Type::Int8)?),
+            Some(fetch) => self.count(fetch.quantity.as_ref(), Clause::Limit)?,
+            None => self.count(limit, Clause::Limit)?,
+        };
+        let offset = self.count(offset, Clause::Offset)?;
+        let query = &mut self.level().query;
+        (query.limit, query.offset, query.with_ties) = (limit, offset, fetch.is_some_and(|fetch| fetch.with_ties));
+        if query.with_ties && query.order.is_empty() {
+            return Err(syntax("WITH TIES cannot be specified without ORDER BY clause"));
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, written: Option<&ast::Expr>, clause: Clause) -> Result<Option<Expr>> {
+        let Some(written) = written else { return Ok(None) };
+        let count = self.in_clause(clause, |binder| binder.expr(written))?;
+        if count.reads_level(0) {
+            let message = format!("argument of {} must not contain variables", clause.name());
+            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(count.place));
+        }
+        self.argument_of(count, &Type::Int8, clause.name()).map(Some)
+    }
+}
+
+fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
+    let is_descending = match &item.options.sort {
+        None | Some(OrderBySort::Asc) => false,
+        Some(OrderBySort::Desc) => true,
+        Some(OrderBySort::Using(operator)) => match operator.0.last().map(ToString::to_string).as_deref() {
+            Some("<") => false,
+            Some(">") => true,
+            _ => {
+                let message = format!("operator {operator} is not a valid ordering operator");
+                return Err(SqlError::new(WRONG_OBJECT_TYPE, message));
+            }
+        },
+    };
+    Ok(Order { by, is_descending, nulls_first: item.options.nulls_first.unwrap_or(is_descending) })
+}

@@ -1,0 +1,108 @@
+//! A query: its WITH, its body, and the clauses after the body.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{self, SetExpr};
+use meridian_planner_base::error::SqlError;
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::foreign_syntax;
+use crate::Result;
+use crate::registry::Volatility;
+use crate::tree::{Expr, Node, Query, Source};
+
+/// The clauses around a body, also where parentheses stand between them.
+#[derive(Clone, Copy, Default)]
+struct Clauses<'a> {
+    with: Option<&'a ast::With>,
+    order_by: Option<&'a ast::OrderBy>,
+    limit: Option<&'a ast::LimitClause>,
+    fetch: Option<&'a ast::Fetch>,
+}
+
+impl Binder<'_> {
+    pub(super) fn query(&mut self, written: &ast::Query) -> Result<Query> {
+        let mut query = self.open_query(written, Clause::Select)?;
+        self.settle(&mut query, &|_| None)?;
+        Ok(query)
+    }
+
+    /// Binds a query whose literals may still get their types from its reader.
+    pub(super) fn open_query(&mut self, written: &ast::Query, clause: Clause) -> Result<Query> {
+        if written.for_clause.is_some() || written.settings.is_some() || !written.pipe_operators.is_empty() {
+            return Err(foreign_syntax(written));
+        }
+        self.body(&written.body, Clauses::of(written), clause)
+    }
+
+    pub(super) fn open_body(&mut self, body: &SetExpr) -> Result<Query> {
+        self.body(body, Clauses::default(), Clause::Select)
+    }
+
+    fn body<'q>(&mut self, mut body: &'q SetExpr, mut clauses: Clauses<'q>, clause: Clause) -> Result<Query> {
+        while let SetExpr::Query(inner) = body
+            && let Some(both) = clauses.around(Clauses::of(inner))
+        {
+            (body, clauses) = (&inner.body, both);
+        }
+        self.in_level(|binder| {
+            clauses.with.map(|with| binder.with(with)).transpose()?;
+            match body {
+                SetExpr::Select(select) => binder.select(select, clause)?,
+                SetExpr::Values(values) => binder.values(values)?,
+                SetExpr::SetOperation { op, set_quantifier, .. } => binder.set_operation(body, *op, *set_quantifier)?,
+                SetExpr::Query(inner) => {
+                    let inner = binder.query(inner)?;
+                    binder.select_all("", inner.columns(), Source::Query(Arc::new(inner)))?;
+                }
+                SetExpr::Table(_) => return Err(foreign_syntax(body)),
+                _ => {
+                    let message = "WITH clause containing a data-modifying statement must be at the top level";
+                    return Err(SqlError::unsupported(message));
+                }
+            }
+            binder.order_by(clauses.order_by)?;
+            binder.distinct(body.as_select().and_then(|select| select.distinct.as_ref()))?;
+            binder.limit(clauses.limit, clauses.fetch)?;
+            binder.check_groups()?;
+            check_effects(&binder.level().query)
+        })
+    }
+}
+
+impl<'a> Clauses<'a> {
+    fn of(query: &'a ast::Query) -> Self {
+        let (with, order_by) = (query.with.as_ref(), query.order_by.as_ref());
+        Self { with, order_by, limit: query.limit_clause.as_ref(), fetch: query.fetch.as_ref() }
+    }
+
+    /// These clauses together with those within their parentheses; `None` if the inner ones must be applied first.
+    fn around(self, inner: Self) -> Option<Self> {
+        let limits = |of: Self| of.limit.is_some() || of.fetch.is_some();
+        let clash = (self.with.is_some() && inner.with.is_some())
+            || (self.order_by.is_some() && (inner.order_by.is_some() || limits(inner)))
+            || (limits(self) && limits(inner));
+        (!clash).then(|| Self {
+            with: self.with.or(inner.with),
+            order_by: self.order_by.or(inner.order_by),
+            limit: self.limit.or(inner.limit),
+            fetch: self.fetch.or(inner.fetch),
+        })
+    }
+}
+
+/// Sets are computed for whole batches of rows, so a LIMIT would not limit the effects of one such as `drop_chunks`.
+fn check_effects(query: &Query) -> Result<()> {
+    let with_effects = |set: &Expr| match &set.node {
+        Node::Call(call) if call.function.volatility == Volatility::Effects && call.function.schema.is_none() => {
+            Some(call.function.name.clone())
+        }
+        _ => None,
+    };
+    match query.sets.iter().find_map(with_effects).filter(|_| query.limit.is_some() && query.from.is_some()) {
+        Some(name) => Err(SqlError::unsupported(format!("{name} is not supported with FROM and LIMIT"))
+            .with_hint(format!("Write SELECT {name}(...) FROM (a subquery that chooses the rows)."))),
+        None => Ok(()),
+    }
+}

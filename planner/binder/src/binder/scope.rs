@@ -1,0 +1,191 @@
+//! The levels of a statement, and the relations and columns that each one shows.
+
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::place_of;
+use crate::registry::Volatility;
+use crate::tree::{Expr, Node, Query, Relation, Source};
+use crate::types::{Field, Type};
+use crate::{Result, deeper};
+
+/// A query while it is bound.
+#[derive(Default)]
+pub(super) struct Level {
+    pub query: Query,
+    pub items: Vec<Item>,
+    /// The first item that expressions may name. A join's condition sees its own sides only, a subquery none.
+    pub first_visible: usize,
+    pub clause: Clause,
+    /// Whether the expression at hand is an argument of an aggregate or a window function.
+    pub within: Option<Within>,
+    /// The conditional expression, such as CASE, around the expression at hand.
+    pub conditional: Option<&'static str>,
+    pub named_windows: Vec<(String, ast::WindowSpec)>,
+    /// The CTE whose terms are being bound.
+    pub recursion: Option<Recursion>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Within {
+    Aggregate,
+    Window,
+}
+
+pub(super) struct Recursion {
+    pub name: String,
+    /// The columns of the first term; `None` while that term is bound.
+    pub columns: Option<Vec<Field>>,
+    pub uses: usize,
+}
+
+/// A relation or a join, as expressions see it.
+pub(super) struct Item {
+    pub name: Option<String>,
+    /// The schema of a table without an alias.
+    pub schema: Option<String>,
+    pub columns: Vec<(String, Expr)>,
+    /// Whether the columns can be named without the relation. A join with USING shows them in its place.
+    pub shows_columns: bool,
+    pub relation: Option<usize>,
+    /// Whether the name stands for the only column, as that of a function does, and not for a record.
+    pub is_scalar: bool,
+    /// Whether the item is left of a RIGHT or FULL JOIN whose right side is being bound.
+    pub is_forbidden: bool,
+}
+
+impl Item {
+    pub(super) fn new(name: Option<String>, columns: Vec<(String, Expr)>) -> Self {
+        Self { name, schema: None, columns, shows_columns: true, relation: None, is_scalar: false, is_forbidden: false }
+    }
+}
+
+impl Level {
+    pub(super) fn visible(&self) -> &[Item] {
+        &self.items[self.first_visible.min(self.items.len())..]
+    }
+}
+
+impl Binder<'_> {
+    pub(super) fn level(&mut self) -> &mut Level {
+        self.levels.last_mut().expect("expressions are bound within a query")
+    }
+
+    /// Builds a query one level below the one at hand.
+    pub(super) fn in_level(&mut self, build: impl FnOnce(&mut Self) -> Result<()>) -> Result<Query> {
+        checkpoint();
+        self.levels.push(Level::default());
+        let built = deeper(|| build(self));
+        let mut query = self.levels.pop().map(|level| level.query).unwrap_or_default();
+        built?;
+        let of_expressions = query.expressions().into_iter().map(Expr::volatility);
+        let of_queries = query.inner().into_iter().map(|inner| inner.volatility);
+        let of_calls = query.aggregates.iter().map(|aggregate| aggregate.call.function.volatility);
+        query.volatility = of_expressions.chain(of_queries).chain(of_calls).fold(query.volatility, Volatility::max);
+        Ok(query)
+    }
+
+    pub(super) fn in_clause<T>(&mut self, clause: Clause, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let outer = std::mem::replace(&mut self.level().clause, clause);
+        let bound = bind(self);
+        self.level().clause = outer;
+        bound
+    }
+
+    /// Binds something that sees the items from `first` on.
+    pub(super) fn seeing<T>(&mut self, first: usize, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let outer = std::mem::replace(&mut self.level().first_visible, first);
+        let bound = bind(self);
+        self.level().first_visible = outer;
+        bound
+    }
+
+    /// Adds a relation with its item, and returns its index. `name` counts if there is no alias.
+    pub(super) fn add_relation(
+        &mut self,
+        name: String,
+        alias: Option<&ast::TableAlias>,
+        columns: Vec<Field>,
+        source: Source,
+    ) -> Result<usize> {
+        let index = self.level().query.relations.len();
+        let shown = |(position, field): (usize, &Field)| {
+            let is_null = is_always_null(&source, position) && field.of == Type::Text;
+            let value = match is_null {
+                // Released versions give such a column no type, so it still takes that of its context.
+                true => Expr::new(Node::Literal(None), Type::Unknown),
+                false => Expr::column(index, position, field),
+            };
+            (field.name.clone(), value)
+        };
+        let mut item = Item::new(Some(name), columns.iter().enumerate().map(shown).collect());
+        item.relation = Some(index);
+        if let (None, Source::Table { table: crate::tree::Table { name, .. }, .. } | Source::View { name, .. }) =
+            (alias, &source)
+        {
+            item.schema.clone_from(&name.schema);
+        }
+        rename(&mut item, alias)?;
+        let named = item.columns.iter().zip(columns).map(|((name, _), field)| Field { name: name.clone(), ..field });
+        let relation = Relation {
+            alias: item.name.clone().unwrap_or_default(),
+            columns: named.collect(),
+            source,
+            has_marker: false,
+        };
+        self.level().query.relations.push(relation);
+        self.level().items.push(item);
+        Ok(index)
+    }
+
+    /// Refuses a name that two items from `first` on have, unless they are tables of different schemas.
+    pub(super) fn check_names(&mut self, first: usize, middle: usize) -> Result<()> {
+        let (earlier, later) = self.level().items[first..].split_at(middle - first);
+        for item in later.iter().filter(|item| item.name.as_ref().is_some_and(|name| !name.is_empty())) {
+            let are_apart =
+                |other: &Item| item.schema.is_some() && other.schema.is_some() && item.schema != other.schema;
+            if let Some(name) = &item.name
+                && earlier.iter().any(|other| other.name == item.name && !are_apart(other))
+            {
+                return Err(SqlError::new(DUPLICATE_ALIAS, format!("table name \"{name}\" specified more than once")));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_target(&mut self, name: String, value: Expr) {
+        let query = &mut self.level().query;
+        query.names.push(name);
+        query.targets.push(value);
+    }
+}
+
+/// Gives an item and its first columns the names of an alias.
+pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result<()> {
+    let Some(alias) = alias else { return Ok(()) };
+    let name = identifier(&alias.name);
+    let (available, specified) = (item.columns.len(), alias.columns.len());
+    if specified > available {
+        let message = format!("table \"{name}\" has {available} columns available but {specified} columns specified");
+        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(alias.name.span)));
+    }
+    for ((name, _), column) in item.columns.iter_mut().zip(&alias.columns) {
+        *name = identifier(&column.name);
+    }
+    item.name = Some(name);
+    Ok(())
+}
+
+fn is_always_null(source: &Source, position: usize) -> bool {
+    let is_bare = |value: &Expr| value.is_null() && value.typmod.is_none() && matches!(value.node, Node::Literal(_));
+    match source {
+        Source::Query(query) => is_bare(&query.targets[position]),
+        Source::Values(rows) => rows.iter().all(|row| is_bare(&row[position])),
+        _ => false,
+    }
+}

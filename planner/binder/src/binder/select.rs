@@ -1,0 +1,113 @@
+//! The clauses of a SELECT up to ORDER BY, and VALUES.
+
+use datafusion::sql::sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind as Qualified};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::output_names::column_name;
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::{foreign_syntax, place_of, syntax};
+use crate::Result;
+use crate::tree::{Expr, From, Node, Source};
+use crate::types::Field;
+
+impl Binder<'_> {
+    /// `clause` is the one that the select list stands for.
+    pub(super) fn select(&mut self, select: &ast::Select, clause: Clause) -> Result<()> {
+        check_clauses(select)?;
+        self.from(&select.from)?;
+        self.name_windows(&select.named_window)?;
+        self.level().clause = clause;
+        for item in &select.projection {
+            for (name, value) in self.select_item(item)? {
+                self.add_target(name, value);
+            }
+        }
+        let mut condition =
+            |written: &Option<ast::Expr>, clause| written.as_ref().map(|of| self.condition(of, clause)).transpose();
+        let (rows, having) = (condition(&select.selection, Clause::Where)?, condition(&select.having, Clause::Having)?);
+        let qualify = condition(&select.qualify, Clause::Qualify)?;
+        let query = &mut self.level().query;
+        (query.condition, query.having, query.qualify) = (rows, having, qualify);
+        self.group_by(&select.group_by)
+    }
+
+    fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, Expr)>> {
+        match item {
+            SelectItem::UnnamedExpr(written) => {
+                let value = self.expr(written)?;
+                let name = match (written, &value.node) {
+                    (ast::Expr::Subquery(_), Node::Subquery(_, query)) => query.names[0].clone(),
+                    _ => column_name(written),
+                };
+                Ok(vec![(name, value)])
+            }
+            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![(identifier(alias), self.expr(expr)?)]),
+            SelectItem::QualifiedWildcard(Qualified::ObjectName(name), _) => self.wildcard(name),
+            SelectItem::QualifiedWildcard(Qualified::Expr(record), _) => {
+                self.expr(record).and_then(|of| self.fields(&of))
+            }
+            SelectItem::Wildcard(options) => {
+                let (place, items) = (place_of(options.wildcard_token.0.span), &self.level().items);
+                if items.is_empty() {
+                    return Err(syntax("SELECT * with no tables specified is not valid").at(place));
+                }
+                let columns = items.iter().filter(|item| item.shows_columns).flat_map(|item| &item.columns);
+                Ok(columns.map(|(name, value)| (name.clone(), Expr { place, ..value.clone() })).collect())
+            }
+            other @ SelectItem::ExprWithAliases { .. } => Err(foreign_syntax(other)),
+        }
+    }
+
+    pub(super) fn values(&mut self, values: &ast::Values) -> Result<()> {
+        self.level().clause = Clause::Values;
+        let mut rows: Vec<Vec<Expr>> = Vec::with_capacity(values.rows.len());
+        for row in &values.rows {
+            let row = row.content.iter().map(|cell| self.expanded(cell)).collect::<Result<Vec<_>>>()?.concat();
+            if rows.first().is_some_and(|first| first.len() != row.len()) {
+                return Err(
+                    syntax("VALUES lists must all be the same length").at(row.first().and_then(|cell| cell.place))
+                );
+            }
+            rows.push(row);
+        }
+        let mut columns = Vec::new();
+        for position in 0..rows.first().map_or(0, Vec::len) {
+            checkpoint();
+            let mut cells: Vec<_> = rows.iter_mut().map(|row| &mut row[position]).collect();
+            let common = match cells.iter().all(|cell| matches!(cell.node, Node::Literal(None))) {
+                true => Field::new("", crate::types::Type::Text),
+                false => self.unify(&mut cells, "VALUES")?,
+            };
+            columns.push(Field { name: format!("column{}", position + 1), ..common });
+        }
+        self.select_all("*VALUES*", columns, Source::Values(rows))
+    }
+
+    /// Makes the query one that returns a single relation as it is.
+    pub(super) fn select_all(&mut self, name: &str, columns: Vec<Field>, source: Source) -> Result<()> {
+        let relation = self.add_relation(name.to_owned(), None, columns, source)?;
+        self.level().query.from = Some(From::Relation(relation));
+        self.columns_of((0, 0)).into_iter().for_each(|(name, value)| self.add_target(name, value));
+        Ok(())
+    }
+}
+
+fn check_clauses(select: &ast::Select) -> Result<()> {
+    let foreign = [
+        (select.top.is_some(), "TOP"),
+        (select.into.is_some(), "SELECT ... INTO in this place"),
+        (select.exclude.is_some(), "EXCLUDE"),
+        (select.prewhere.is_some(), "PREWHERE"),
+        (!select.lateral_views.is_empty(), "LATERAL VIEW"),
+        (!select.connect_by.is_empty(), "CONNECT BY"),
+        (!select.cluster_by.is_empty(), "CLUSTER BY"),
+        (!select.sort_by.is_empty(), "SORT BY"),
+    ];
+    match foreign.iter().find(|(is_there, _)| *is_there) {
+        Some((_, clause)) => Err(SqlError::unsupported(format!("{clause} is not supported"))),
+        None => Ok(()),
+    }
+}

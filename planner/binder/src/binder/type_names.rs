@@ -1,0 +1,44 @@
+//! The types that casts name.
+
+use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_syntax::name::object_name;
+use meridian_planner_syntax::types::{modifier, sql_type};
+
+use super::Binder;
+use super::errors::place_of_name;
+use crate::Result;
+use crate::types::{Field, Type, Typmod};
+
+impl Binder<'_> {
+    pub(super) fn type_name(&self, name: &DataType) -> Result<Field> {
+        if let Some(of) = CatalogType::of_cast(name) {
+            return Ok(Field::new("", Type::of_catalog(of)));
+        }
+        if let DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) =
+            name
+        {
+            // The number of dimensions is no part of a type.
+            let element = self.type_name(element)?;
+            return Ok(Field { of: element.of.innermost().clone().array(), ..element });
+        }
+        let built_in = sql_type(name).and_then(|of| {
+            let (of, typmod) = Type::of_sql(&of);
+            Ok(Field { typmod: modifier(name)?.map(Typmod::Time).or(typmod), ..Field::new("", of) })
+        });
+        let DataType::Custom(written, arguments) = name else { return built_in };
+        let name = object_name(written)?;
+        let is_built_in = arguments.is_empty() && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+        match name.name.as_str() {
+            "bpchar" if is_built_in => Ok(Field::new("", Type::Char)),
+            "unknown" if is_built_in => Ok(Field::new("", Type::Unknown)),
+            "record" if is_built_in => Ok(Field::new("", Type::record(Vec::new()))),
+            _ => built_in.or_else(|error| {
+                self.catalog
+                    .user_type(&name)
+                    .map(|of| Field::new("", of))
+                    .ok_or_else(|| error.at(place_of_name(written)))
+            }),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Window functions, their definitions and their frames.
+
+use datafusion::sql::sqlparser::ast::{self, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT, WINDOWING_ERROR};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::place_of;
+use super::scope::Within;
+use crate::Result;
+use crate::casts::is_implicit;
+use crate::tree::{Aggregate, Expr, Frame, FrameBound, FrameUnits, Node, Order, Window};
+use crate::types::Type;
+
+impl Binder<'_> {
+    /// Notes the definitions of the WINDOW clause. They are bound where they are used.
+    pub(super) fn name_windows(&mut self, definitions: &[ast::NamedWindowDefinition]) -> Result<()> {
+        for ast::NamedWindowDefinition(name, definition) in definitions {
+            if self.named_window(name).is_ok() {
+                return Err(
+                    refused(format!("window \"{}\" is already defined", identifier(name))).at(place_of(name.span))
+                );
+            }
+            let spec = match definition {
+                NamedWindowExpr::NamedWindow(other) => self.named_window(other)?,
+                NamedWindowExpr::WindowSpec(spec) => self.completed(spec)?,
+            };
+            self.level().named_windows.push((identifier(name), spec));
+        }
+        Ok(())
+    }
+
+    fn named_window(&mut self, name: &ast::Ident) -> Result<WindowSpec> {
+        let wanted = identifier(name);
+        let found = self.level().named_windows.iter().find(|(known, _)| *known == wanted);
+        let missing = || SqlError::new(UNDEFINED_OBJECT, format!("window \"{wanted}\" does not exist"));
+        found.map(|(_, spec)| spec.clone()).ok_or_else(|| missing().at(place_of(name.span)))
+    }
+
+    /// A definition with the clauses of the window that it names.
+    fn completed(&mut self, spec: &WindowSpec) -> Result<WindowSpec> {
+        let Some(name) = &spec.window_name else { return Ok(spec.clone()) };
+        let (base, name) = (self.named_window(name)?, identifier(name));
+        if !spec.partition_by.is_empty() {
+            return Err(refused(format!("cannot override PARTITION BY clause of window \"{name}\"")));
+        }
+        if !spec.order_by.is_empty() && !base.order_by.is_empty() {
+            return Err(refused(format!("cannot override ORDER BY clause of window \"{name}\"")));
+        }
+        if base.window_frame.is_some() && spec.window_frame.is_some() {
+            return Err(refused(format!("cannot copy window \"{name}\" because it has a frame clause")));
+        }
+        let order_by = if spec.order_by.is_empty() { base.order_by } else { spec.order_by.clone() };
+        Ok(WindowSpec { order_by, window_frame: spec.window_frame.clone().or(base.window_frame), ..base })
+    }
+
+    pub(super) fn window(&mut self, function: Aggregate, over: &ast::WindowType, value: Expr) -> Result<Expr> {
+        let level = self.level();
+        if level.within == Some(Within::Window) {
+            return Err(refused("window function calls cannot be nested"));
+        }
+        if !level.clause.allows_windows() {
+            return Err(refused(format!("window functions are not allowed in {}", level.clause.name())));
+        }
+        if !function.order.is_empty() {
+            return Err(SqlError::unsupported("aggregate ORDER BY is not implemented for window functions"));
+        }
+        let spec = match over {
+            ast::WindowType::NamedWindow(name) => self.named_window(name)?,
+            ast::WindowType::WindowSpec(spec) => self.completed(spec)?,
+        };
+        let window = self.in_clause(Clause::WindowDefinition, |binder| {
+            let key = |key| binder.expr(key).and_then(|key| binder.known(key));
+            let partition = spec.partition_by.iter().map(key).collect::<Result<_>>()?;
+            let order = binder.orders(&spec.order_by)?;
+            let frame = spec.window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
+            Ok(Window { function, partition, order, frame })
+        })?;
+        let all = &mut self.level().query.windows;
+        let index = all.iter().position(|known| *known == window).unwrap_or(all.len());
+        all.extend((index == all.len()).then_some(window));
+        Ok(Expr { node: Node::Window(index), ..value })
+    }
+
+    fn frame(&mut self, frame: &ast::WindowFrame, order: &[Order<Expr>]) -> Result<Frame> {
+        use FrameBound::{CurrentRow, Following, Preceding};
+        let units = match frame.units {
+            WindowFrameUnits::Rows => FrameUnits::Rows,
+            WindowFrameUnits::Range => FrameUnits::Range,
+            WindowFrameUnits::Groups if order.is_empty() => {
+                return Err(refused("GROUPS mode requires an ORDER BY clause"));
+            }
+            WindowFrameUnits::Groups => FrameUnits::Groups,
+        };
+        let mut bound = |bound: &WindowFrameBound| {
+            let mut offset = |offset: &Option<Box<ast::Expr>>| {
+                offset.as_ref().map(|offset| self.frame_offset(offset, frame.units, order)).transpose()
+            };
+            Ok::<_, SqlError>(match bound {
+                WindowFrameBound::Preceding(written) => Preceding(offset(written)?),
+                WindowFrameBound::CurrentRow => CurrentRow,
+                WindowFrameBound::Following(written) => Following(offset(written)?),
+            })
+        };
+        let (start, end) = (bound(&frame.start_bound)?, frame.end_bound.as_ref().map_or(Ok(CurrentRow), bound)?);
+        Err(refused(match (&start, &end) {
+            (Following(None), _) => "frame start cannot be UNBOUNDED FOLLOWING",
+            (_, Preceding(None)) => "frame end cannot be UNBOUNDED PRECEDING",
+            (CurrentRow, Preceding(_)) => "frame starting from current row cannot have preceding rows",
+            (Following(_), CurrentRow) if frame.end_bound.is_none() => {
+                "frame starting from following row cannot end with current row"
+            }
+            (Following(_), Preceding(_) | CurrentRow) => "frame starting from following row cannot have preceding rows",
+            _ => return Ok(Frame { units, start, end }),
+        }))
+    }
+
+    fn frame_offset(&mut self, written: &ast::Expr, units: WindowFrameUnits, order: &[Order<Expr>]) -> Result<Expr> {
+        // sqlparser takes a quoted offset for an interval, whatever the sort key is.
+        let offset = match written {
+            ast::Expr::Interval(interval) if interval.leading_field.is_none() => self.expr(&interval.value)?,
+            other => self.expr(other)?,
+        };
+        if offset.reads_level(0) {
+            let message = format!("argument of {units} must not contain variables");
+            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(offset.place));
+        }
+        if units != WindowFrameUnits::Range {
+            return self.argument_of(offset, &Type::Int8, &units.to_string());
+        }
+        let [Order { by: key, .. }] = order else {
+            return Err(refused("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"));
+        };
+        let unsupported = format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}", key.of);
+        let wanted = match &key.of {
+            of if of.is_integer() => Type::Int8,
+            of if of.is_float() => Type::Float8,
+            Type::Numeric => Type::Numeric,
+            Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time | Type::Interval => Type::Interval,
+            _ => return Err(SqlError::unsupported(unsupported).at(offset.place)),
+        };
+        if !is_implicit(&offset.of, &wanted) {
+            return Err(SqlError::unsupported(format!("{unsupported} and offset type {}", offset.of))
+                .with_hint("Cast the offset value to an appropriate type.")
+                .at(offset.place));
+        }
+        self.implicit(offset, &wanted)
+    }
+}
+
+fn refused(message: impl Into<String>) -> SqlError {
+    SqlError::new(WINDOWING_ERROR, message)
+}

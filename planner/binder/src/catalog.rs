@@ -1,0 +1,39 @@
+//! The binder's questions to a catalog.
+
+use std::sync::Arc;
+
+use meridian_planner_syntax::name::Name;
+
+use crate::Result;
+use crate::registry::{Function, Kind};
+use crate::tree::{Expr, Table};
+use crate::types::{Field, Type};
+
+pub trait Catalog {
+    /// A relation that the statement's role may read.
+    fn relation(&self, name: &Name) -> Result<Found<'_>>;
+
+    /// A type that a user has created, or the row type of a relation.
+    fn user_type(&self, name: &Name) -> Option<Type>;
+
+    /// The functions and procedures of this name that users have created.
+    fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>>;
+
+    /// The type that a kernel returns for these arguments; `None` if it refuses them.
+    fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type>;
+}
+
+pub enum Found<'a> {
+    Table(Table),
+    View(View<'a>),
+}
+
+pub struct View<'a> {
+    /// The name with its schema.
+    pub name: Name,
+    pub query: String,
+    /// The columns as they were at CREATE. One of type `unknown` has the type that the query gives it.
+    pub columns: Vec<Field>,
+    /// The catalog as the view's owner sees it.
+    pub catalog: Box<dyn Catalog + 'a>,
+}

@@ -1,0 +1,22 @@
+//! Decides once what a query means: which column a name is, which type a value has, which function a call runs. The
+//! rules are PostgreSQL 15's. A syntax tree and a [`catalog::Catalog`] go in; a [`tree::Query`] comes out, with no name
+//! left to look up and no cast left to find. The crate knows no plan and no session.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod types;
+pub mod casts;
+pub mod registry;
+pub mod tree;
+pub mod catalog;
+mod overloads;
+pub mod binder;
+
+type Result<T> = std::result::Result<T, meridian_planner_base::error::SqlError>;
+
+/// Runs one level of a recursion over a tree, on a new stack if the thread's own is nearly full.
+pub fn deeper<T>(level: impl FnOnce() -> T) -> T {
+    const FREE_BYTES_MIN: usize = 256 << 10;
+    const STACK_BYTES: usize = 4 << 20;
+    stacker::maybe_grow(FREE_BYTES_MIN, STACK_BYTES, level)
+}

@@ -1,0 +1,277 @@
+//! Chooses among the overloads of a function or an operator
+//! (<https://www.postgresql.org/docs/15/typeconv-func.html>).
+
+use std::sync::Arc;
+
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_proto::zone::Zone;
+
+use crate::casts::{Context, common_type, is_allowed, is_implicit};
+use crate::registry::{Absent, Function, Pattern};
+use crate::tree::{Expr, Node};
+use crate::types::{Category, Field, Type};
+
+/// A call's arguments as they are written.
+#[derive(Default)]
+pub(crate) struct Arguments {
+    pub values: Vec<Expr>,
+    /// The names of the last arguments.
+    pub names: Vec<String>,
+    /// Whether the last argument is written with VARIADIC.
+    pub is_spread: bool,
+}
+
+/// An overload that has a parameter for each argument.
+#[derive(Clone)]
+pub(crate) struct Candidate<'a> {
+    pub function: &'a Arc<Function>,
+    pub places: Vec<usize>,
+}
+
+/// The types of a call's arguments after their casts, and of its result.
+pub(crate) struct Instance {
+    pub arguments: Vec<Type>,
+    pub result: Type,
+}
+
+pub(crate) enum Choice<'a> {
+    None,
+    One(Candidate<'a>, Instance),
+    Several,
+}
+
+/// Whether the casts of our extensions count as implicit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Casts {
+    Strict,
+    Lenient,
+}
+
+pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, casts: Casts) -> Choice<'a> {
+    let given: Vec<&Type> = arguments.values.iter().map(|value| &value.of).collect();
+    let exact = functions.iter().find(|function| is_exact(function, arguments, &given));
+    let tried = exact.map_or(functions, std::slice::from_ref);
+    let instantiated = |function| {
+        let candidate = Candidate::new(function, arguments)?;
+        candidate.instance(arguments, casts).map(|instance| (candidate, instance))
+    };
+    let mut fitting: Vec<_> = tried.iter().filter_map(instantiated).collect();
+    if fitting.is_empty() {
+        return Choice::None;
+    }
+    keep_best(&mut fitting, |of| !of.function.is_extension);
+    keep_best(&mut fitting, |of| !of.mistakes_zone(arguments));
+    keep_best(&mut fitting, |of| of.count(&given, |given, wanted| given == wanted));
+    keep_best(&mut fitting, |of| {
+        of.count(&given, |given, wanted| {
+            given == wanted || (wanted.is_preferred() && wanted.category() == given.category())
+        })
+    });
+    if fitting.len() > 1 {
+        by_unknown_categories(&mut fitting, &given);
+    }
+    if fitting.len() > 1 {
+        by_known_type(&mut fitting, &given);
+    }
+    keep_best(&mut fitting, |of| !of.function.parameters.iter().any(|parameter| parameter.is_variadic));
+    match fitting.pop() {
+        Some((candidate, instance)) if fitting.is_empty() => Choice::One(candidate, instance),
+        _ => Choice::Several,
+    }
+}
+
+/// Whether the types match without a cast. An operator takes an unknown operand for the type of the other.
+fn is_exact(function: &Function, arguments: &Arguments, given: &[&Type]) -> bool {
+    let matches = |given: &[&Type]| {
+        let mut pairs = function.parameters.iter().zip(given);
+        pairs.all(|(parameter, given)| matches!(&parameter.of, Pattern::Exact(of) if of == *given))
+    };
+    if function.parameters.len() != given.len() || !arguments.names.is_empty() || arguments.is_spread {
+        return false;
+    }
+    match given {
+        [Type::Unknown, known] | [known, Type::Unknown] => function.is_operator() && matches(&[known, known]),
+        _ => function.schema.is_none() && matches(given),
+    }
+}
+
+fn keep_best<S: Ord>(fitting: &mut Vec<(Candidate<'_>, Instance)>, score: impl Fn(&Candidate<'_>) -> S) {
+    if fitting.len() > 1 {
+        let best = fitting.iter().map(|(candidate, _)| score(candidate)).max();
+        fitting.retain(|(candidate, _)| Some(score(candidate)) == best);
+    }
+}
+
+/// Takes each unknown argument for a string if any candidate does, or else for the one category that all take.
+fn by_unknown_categories(fitting: &mut Vec<(Candidate<'_>, Instance)>, given: &[&Type]) {
+    let category = |candidate: &Candidate<'_>, at: usize| candidate.declared(at).map(Type::category);
+    let is_preferred = |candidate: &Candidate<'_>, at: usize| candidate.declared(at).is_some_and(Type::is_preferred);
+    let mut wanted = Vec::new();
+    for at in (0..given.len()).filter(|at| *given[*at] == Type::Unknown) {
+        let all: Vec<_> = fitting.iter().map(|(candidate, _)| category(candidate, at)).collect();
+        let chosen = if all.contains(&Some(Category::String)) { Some(Category::String) } else { all[0] };
+        if chosen != Some(Category::String) && all.iter().any(|other| *other != chosen) {
+            return;
+        }
+        let has_preferred = fitting.iter().any(|(of, _)| category(of, at) == chosen && is_preferred(of, at));
+        wanted.push((at, chosen, has_preferred));
+    }
+    keep_best(fitting, |of| {
+        wanted
+            .iter()
+            .all(|(at, chosen, has_preferred)| category(of, *at) == *chosen && is_preferred(of, *at) >= *has_preferred)
+    });
+}
+
+/// Takes the unknown arguments for the type of the others, if those have one type.
+fn by_known_type(fitting: &mut Vec<(Candidate<'_>, Instance)>, given: &[&Type]) {
+    let mut known = given.iter().filter(|of| ***of != Type::Unknown);
+    let Some(first) = known.next().filter(|first| known.all(|other| other == *first)) else { return };
+    let assumed = Arguments {
+        values: given.iter().map(|_| Expr::new(Node::Parameter(0), (*first).clone())).collect(),
+        ..Arguments::default()
+    };
+    keep_best(fitting, |of| of.instance(&assumed, Casts::Strict).is_some());
+}
+
+impl<'a> Candidate<'a> {
+    pub(crate) fn new(function: &'a Arc<Function>, arguments: &Arguments) -> Option<Self> {
+        let parameters = &function.parameters;
+        let variadic = parameters.iter().position(|parameter| parameter.is_variadic);
+        let positional = arguments.values.len() - arguments.names.len();
+        if (variadic.is_none() && positional > parameters.len())
+            || (arguments.is_spread && variadic != arguments.values.len().checked_sub(1))
+        {
+            return None;
+        }
+        let mut places: Vec<usize> = (0..positional).map(|at| variadic.map_or(at, |last| at.min(last))).collect();
+        for name in &arguments.names {
+            let place = parameters.iter().position(|parameter| parameter.name.as_ref() == Some(name));
+            places.push(place.filter(|place| !places.contains(place))?);
+        }
+        let is_served = |(place, absent): (usize, Absent)| absent != Absent::Refused || places.contains(&place);
+        parameters.iter().map(|of| of.absent).enumerate().all(is_served).then_some(Self { function, places })
+    }
+
+    fn pattern(&self, at: usize) -> &'a Pattern {
+        &self.function.parameters[self.places[at]].of
+    }
+
+    fn declared(&self, at: usize) -> Option<&'a Type> {
+        match self.pattern(at) {
+            Pattern::Exact(of) => Some(of),
+            Pattern::Zone | Pattern::Object => Some(&Type::Text),
+            _ => None,
+        }
+    }
+
+    fn count(&self, given: &[&Type], counts: impl Fn(&Type, &Type) -> bool) -> usize {
+        let known = (0..given.len()).filter(|at| *given[*at] != Type::Unknown);
+        known.filter(|at| self.declared(*at).is_some_and(|wanted| counts(given[*at], wanted))).count()
+    }
+
+    /// Whether an unknown argument would be read as a time zone although it looks like a bound.
+    fn mistakes_zone(&self, arguments: &Arguments) -> bool {
+        let is_last = |at: usize| at + 1 == arguments.values.len() - arguments.names.len();
+        arguments.values.iter().enumerate().any(|(at, value)| match &value.node {
+            _ if *self.pattern(at) != Pattern::Zone || value.of != Type::Unknown => false,
+            Node::Literal(Some(text)) => Zone::parse(text).is_none(),
+            Node::Literal(None) => true,
+            _ => !is_last(at),
+        })
+    }
+
+    /// `None` if an argument does not fit its parameter.
+    fn instance(&self, arguments: &Arguments, casts: Casts) -> Option<Instance> {
+        let converts = |from: &Type, to: &Type| match casts {
+            Casts::Strict => is_implicit(from, to),
+            Casts::Lenient => is_allowed(from, to, Context::Implicit),
+        };
+        // A text and an integer both convert to a regclass, but that gives them no operator.
+        if self.function.is_extension
+            && self.function.is_operator()
+            && self
+                .declared(0)
+                .is_some_and(|wanted| wanted.is_oid() && arguments.values.iter().all(|of| of.of != *wanted))
+        {
+            return None;
+        }
+        let is_spread = |at: usize| arguments.is_spread && at + 1 == arguments.values.len();
+        let given = || arguments.values.iter().enumerate().map(|(at, value)| (self.pattern(at), &value.of));
+        let element = element_type(given(), casts)?;
+        let compatible = compatible_type(given())?;
+        let record = || common_type(given().filter(|(pattern, _)| **pattern == Pattern::Record).map(|(_, of)| of)).ok();
+        let mut types = Vec::with_capacity(arguments.values.len());
+        for (at, (pattern, of)) in given().enumerate() {
+            let wanted = match pattern {
+                Pattern::Exact(wanted) if is_spread(at) => wanted.clone().array(),
+                Pattern::Exact(wanted) => wanted.clone(),
+                Pattern::Any if is_spread(at) => of.element().map(|_| of.clone())?,
+                Pattern::Any => of.clone(),
+                Pattern::NonArray if of.element().is_some() => return None,
+                Pattern::Enum if !matches!(element, Type::Enum(_)) => return None,
+                Pattern::Element | Pattern::NonArray | Pattern::Enum => element.clone(),
+                Pattern::Array if element == Type::Unknown => return None,
+                Pattern::Array => element.clone().array(),
+                Pattern::Compatible => compatible.clone(),
+                Pattern::CompatibleArray => compatible.clone().array(),
+                Pattern::Record if *of == Type::Unknown && !self.function.is_operator() => Type::record(Vec::new()),
+                Pattern::Record if !self.function.is_operator() => matches!(of, Type::Record(_)).then(|| of.clone())?,
+                Pattern::Record => record().filter(|common| matches!(common, Type::Record(_)))?,
+                Pattern::Object if of.is_oid() || of.is_integer() => of.clone(),
+                Pattern::Object | Pattern::Zone => Type::Text,
+                Pattern::Widest | Pattern::Innermost | Pattern::Numbered | Pattern::Derived => return None,
+            };
+            if !converts(of, &wanted) {
+                return None;
+            }
+            types.push(if wanted == Type::Unknown && *pattern != Pattern::Any { Type::Text } else { wanted });
+        }
+        let element = if element == Type::Unknown { Type::Text } else { element };
+        let result = match &self.function.result {
+            Pattern::Exact(result) => result.clone(),
+            Pattern::Element | Pattern::NonArray | Pattern::Enum => element,
+            Pattern::Array => element.array(),
+            Pattern::Compatible => compatible,
+            Pattern::CompatibleArray => compatible.array(),
+            Pattern::Widest => common_type(&types).ok()?,
+            Pattern::Innermost => element.innermost().clone(),
+            Pattern::Numbered => Type::record(vec![Field::new("x", element), Field::new("n", Type::Int4)]),
+            Pattern::Record => Type::record(Vec::new()),
+            Pattern::Any | Pattern::Object | Pattern::Zone | Pattern::Derived => Type::Unknown,
+        };
+        Some(Instance { arguments: types, result })
+    }
+}
+
+/// The one type of `anyelement` and of the elements of `anyarray`.
+fn element_type<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>, casts: Casts) -> Option<Type> {
+    let mut known = Vec::new();
+    for (pattern, of) in given.filter(|(_, of)| **of != Type::Unknown) {
+        match pattern {
+            Pattern::Element | Pattern::NonArray | Pattern::Enum => known.push(of),
+            Pattern::Array => known.push(of.element()?),
+            _ => {}
+        }
+    }
+    match known.as_slice() {
+        [] => Some(Type::Unknown),
+        [first, others @ ..] if others.iter().all(|other| other == first) => Some((*first).clone()),
+        [Type::Record(_), ..] => common_type(known).ok(),
+        _ if casts == Casts::Lenient => common_type(known).ok(),
+        _ => None,
+    }
+}
+
+/// The common type of `anycompatible` and of the elements of `anycompatiblearray`.
+fn compatible_type<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>) -> Option<Type> {
+    let mut known = Vec::new();
+    for (pattern, of) in given.filter(|(_, of)| **of != Type::Unknown) {
+        match pattern {
+            Pattern::Compatible => known.push(of),
+            Pattern::CompatibleArray => known.push(of.element()?),
+            _ => {}
+        }
+    }
+    common_type(known).ok().filter(|common| *common != Type::Catalog(CatalogType::Void))
+}

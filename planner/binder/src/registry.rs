@@ -1,0 +1,54 @@
+//! The one registry of functions and operators. The built-in ones stand in the tables of `registry/`, whose notation
+//! `registry/notation.rs` describes. A catalog describes a user's routine by the same [`Function`].
+
+mod function;
+mod notation;
+
+use meridian_planner_syntax::calls::hidden_name;
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+pub use self::function::{
+    Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Volatility,
+};
+
+const TABLES: [&str; 9] = [
+    include_str!("registry/operators.txt"),
+    include_str!("registry/numbers.txt"),
+    include_str!("registry/texts.txt"),
+    include_str!("registry/times.txt"),
+    include_str!("registry/containers.txt"),
+    include_str!("registry/aggregates.txt"),
+    include_str!("registry/system.txt"),
+    include_str!("registry/timescale.txt"),
+    include_str!("registry/extensions.txt"),
+];
+
+static BY_NAME: LazyLock<HashMap<String, Vec<Arc<Function>>>> = LazyLock::new(|| {
+    let mut by_name = HashMap::<_, Vec<_>>::new();
+    for function in TABLES.into_iter().flat_map(notation::parse) {
+        let is_procedure = function.kind == Kind::Procedure;
+        by_name
+            .entry(if is_procedure { hidden_name(&function.name) } else { function.name.clone() })
+            .or_default()
+            .push(Arc::new(function));
+    }
+    by_name
+});
+
+/// The built-in functions or operators of a name.
+pub fn find(name: &str) -> &'static [Arc<Function>] {
+    BY_NAME.get(name).map_or(&[], Vec::as_slice)
+}
+
+/// The built-in procedures of a name. Only CALL finds them.
+pub fn procedures(name: &str) -> &'static [Arc<Function>] {
+    find(&hidden_name(name))
+}
+
+/// All built-in functions and operators, sorted by name.
+pub fn all() -> Vec<&'static Function> {
+    let mut all: Vec<&Function> = BY_NAME.values().flatten().map(AsRef::as_ref).collect();
+    all.sort_by_key(|function| &function.name);
+    all
+}

@@ -1,0 +1,225 @@
+//! One overload of a function or an operator.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use datafusion::sql::sqlparser::ast;
+
+use crate::types::Type;
+
+/// An object of the catalog that the binder only passes on to the planner.
+pub type Handle = Arc<dyn Any + Send + Sync>;
+
+#[derive(Debug)]
+pub struct Function {
+    pub name: String,
+    /// The schema of a user's routine.
+    pub schema: Option<String>,
+    pub kind: Kind,
+    pub parameters: Vec<Parameter>,
+    pub result: Pattern,
+    /// The name of the result's column in FROM, if it is not the alias.
+    pub result_name: Option<String>,
+    pub returns_set: bool,
+    pub volatility: Volatility,
+    /// Whether PostgreSQL and TimescaleDB lack this overload.
+    pub is_extension: bool,
+    pub implementation: Implementation,
+    pub description: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Scalar,
+    Aggregate,
+    /// An aggregate with WITHIN GROUP. Its last parameter is the sorted value.
+    OrderedSet,
+    Window,
+    Procedure,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Volatility {
+    #[default]
+    Immutable,
+    /// The result depends on the session or the statement.
+    Stable,
+    Volatile,
+    /// The call changes something, so it must run although nobody reads its result.
+    Effects,
+}
+
+#[derive(Clone, Debug)]
+pub struct Parameter {
+    pub name: Option<String>,
+    pub of: Pattern,
+    pub absent: Absent,
+    /// Whether the parameter takes all remaining arguments.
+    pub is_variadic: bool,
+}
+
+/// The meaning of a call without an argument for a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absent {
+    Refused,
+    /// The implementation gets no argument, or NULL if a later one follows.
+    Omitted,
+    /// The implementation gets this literal; `None` is NULL.
+    Default(Option<&'static str>),
+}
+
+/// The types that a parameter takes, or how the type of a result follows from them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pattern {
+    Exact(Type),
+    /// A value of any type, unconverted.
+    Any,
+    Element,
+    NonArray,
+    Enum,
+    Array,
+    Compatible,
+    CompatibleArray,
+    Record,
+    /// An object of the catalog, by its name or its OID.
+    Object,
+    /// The name of a time zone, where a literal could also be a time.
+    Zone,
+    /// As a result, the common type of the arguments.
+    Widest,
+    /// As a result, the type of the values at the bottom of an array.
+    Innermost,
+    /// As a result, a record of an element and its position.
+    Numbered,
+    /// As a result, the type that the kernel gives.
+    Derived,
+}
+
+pub enum Implementation {
+    /// A function of the executor, by its name.
+    Kernel(&'static str),
+    /// A kernel that takes the session's time zone after the arguments, unless that is UTC.
+    Zoned(&'static str),
+    /// A kernel that returns its values, or its set as an array, in text form.
+    Textual(&'static str),
+    /// SQL over `$1`, `$2` and so on. For a set it gives an array, or a row of one array for each column.
+    Sql(&'static str, OnceLock<Box<ast::Expr>>),
+    /// A query over `$1`, `$2` and so on.
+    Query(&'static str),
+    Compare(Comparison),
+    Special(Special),
+    Routine(Handle),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Comparison {
+    Eq,
+    NotEq,
+    Lt,
+    LtEq,
+    Gt,
+    GtEq,
+}
+
+macro_rules! specials {
+    ($($name:ident)*) => {
+        /// A function whose plan depends on how its arguments are held.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Special {
+            $($name),*
+        }
+
+        impl Special {
+            pub(super) fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $(stringify!($name) => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+specials! {
+    Identity Add Subtract Multiply Divide Modulo Negate Absolute
+    BitAnd BitOr BitXor ShiftLeft ShiftRight ConcatBytes
+    Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
+    Padded WithTexts JoinArray Flatten Numbered TypeOf DatePart Extract
+    ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
+    Series GapFill Locf Interpolate
+    Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg
+    VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
+}
+
+impl Function {
+    /// Whether this is an operator, whose name is a symbol.
+    #[must_use]
+    pub fn is_operator(&self) -> bool {
+        self.schema.is_none() && !self.name.contains(|letter: char| letter.is_alphanumeric())
+    }
+
+    #[must_use]
+    pub fn special(&self) -> Option<Special> {
+        if let Implementation::Special(special) = self.implementation { Some(special) } else { None }
+    }
+}
+
+/// A routine is described anew for each call, so functions are equal by their signatures.
+impl PartialEq for Function {
+    fn eq(&self, other: &Self) -> bool {
+        let patterns = |function: &Self| function.parameters.iter().map(|of| of.of.clone()).collect::<Vec<_>>();
+        std::ptr::eq(self, other)
+            || ((&self.name, &self.schema) == (&other.name, &other.schema) && patterns(self) == patterns(other))
+    }
+}
+
+impl fmt::Debug for Implementation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Kernel(text) | Self::Zoned(text) | Self::Textual(text) | Self::Sql(text, _) | Self::Query(text) => {
+                f.write_str(text)
+            }
+            Self::Compare(comparison) => comparison.fmt(f),
+            Self::Special(special) => special.fmt(f),
+            Self::Routine(_) => f.write_str("routine"),
+        }
+    }
+}
+
+impl Comparison {
+    #[must_use]
+    pub fn symbol(self) -> &'static str {
+        match self {
+            Self::Eq => "=",
+            Self::NotEq => "<>",
+            Self::Lt => "<",
+            Self::LtEq => "<=",
+            Self::Gt => ">",
+            Self::GtEq => ">=",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(symbol: &str) -> Option<Self> {
+        [Self::Eq, Self::NotEq, Self::Lt, Self::LtEq, Self::Gt, Self::GtEq].into_iter().find(|of| of.symbol() == symbol)
+    }
+
+    /// Whether the comparison needs the order of values, and not only their equality.
+    #[must_use]
+    pub fn orders(self) -> bool {
+        !matches!(self, Self::Eq | Self::NotEq)
+    }
+
+    /// The comparison with its sides swapped.
+    #[must_use]
+    pub fn swapped(self) -> Self {
+        match self {
+            Self::Lt => Self::Gt,
+            Self::LtEq => Self::GtEq,
+            Self::Gt => Self::Lt,
+            Self::GtEq => Self::LtEq,
+            other => other,
+        }
+    }
+}

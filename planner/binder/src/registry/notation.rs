@@ -1,0 +1,172 @@
+//! Reads the registry's tables. A head gives names and a description, and each indented line below it an overload:
+//!
+//! ```text
+//! ceil ceiling: The least whole number that is not less.
+//!     (T) -> T for T in float8 numeric
+//! lpad: Fills a text on the left.
+//!     (text, length int4, fill text?) -> text stable = lpad
+//! ```
+//!
+//! - A parameter is `[variadic] [name] type`. After it `?` says that it may be omitted, and `:=value` gives a default.
+//! - A result is `[setof] type`, `[setof] (name type, ...)`, or `setof name:type`.
+//! - `for T in ...` repeats the line with each type for `T`. There may be a second variable.
+//! - The flags are `stable`, `volatile`, `effects`, `aggregate`, `ordered`, `window`, `procedure` and `extension`.
+//! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `sql ...`, `query ...`, `compare`, or `@Special`.
+//!   Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set returns an array,
+//!   and a set of rows may have one kernel for each column.
+//!
+//! The tables are a part of the program, so a wrong line is a panic, which every test meets.
+
+use std::sync::OnceLock;
+
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_proto::SqlType;
+
+use super::function::{Absent, Comparison, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
+use crate::types::{Field, Type};
+
+pub(super) fn parse(table: &'static str) -> Vec<Function> {
+    let (mut functions, mut names, mut description) = (Vec::new(), Vec::<&str>::new(), "");
+    for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with("# ")) {
+        if line.starts_with(' ') {
+            let overload = Overload::parse(line.trim()).unwrap_or_else(|| panic!("the registry cannot read {line}"));
+            for name in &names {
+                let made = overload.functions(name, names[0], description);
+                functions.extend(made.unwrap_or_else(|| panic!("the registry cannot read {name} {line}")));
+            }
+        } else {
+            let (head, text) = line.split_once(": ").unwrap_or_else(|| panic!("{line} has no description"));
+            (names, description) = (head.split(' ').collect(), text);
+        }
+    }
+    functions
+}
+
+struct Overload {
+    parameters: &'static str,
+    result: &'static str,
+    returns_set: bool,
+    flags: Vec<&'static str>,
+    /// Each combination of types for the variables.
+    bindings: Vec<Vec<(&'static str, &'static str)>>,
+    implementation: Option<&'static str>,
+}
+
+impl Overload {
+    fn parse(line: &'static str) -> Option<Self> {
+        let (line, implementation) = line.split_once(" = ").map_or((line, None), |(line, rest)| (line, Some(rest)));
+        let mut clauses = line.split(" for ");
+        let (parameters, rest) = clauses.next()?.strip_prefix('(')?.split_once(") -> ")?;
+        let (returns_set, rest) = rest.strip_prefix("setof ").map_or((false, rest), |rest| (true, rest));
+        let end = if rest.starts_with('(') { rest.find(')')? + 1 } else { rest.find(' ').unwrap_or(rest.len()) };
+        let mut bindings = vec![Vec::new()];
+        for clause in clauses {
+            let (variable, types) = clause.split_once(" in ")?;
+            let with_each = |known: &Vec<_>| {
+                types.split(' ').map(|of| [known.as_slice(), &[(variable, of)]].concat()).collect::<Vec<_>>()
+            };
+            bindings = bindings.iter().flat_map(with_each).collect();
+        }
+        let flags = rest[end..].split_whitespace().collect();
+        Some(Self { parameters, result: &rest[..end], returns_set, flags, bindings, implementation })
+    }
+
+    fn functions(&self, name: &'static str, first: &'static str, description: &'static str) -> Option<Vec<Function>> {
+        let function = |binding: &Vec<(&str, &str)>| {
+            let parameters = self.parameters.split(", ").filter(|text| !text.is_empty());
+            let (result_name, result) = self.result.split_once(':').map_or((None, self.result), |(a, b)| (Some(a), b));
+            let mut function = Function {
+                name: name.to_owned(),
+                schema: None,
+                kind: Kind::Scalar,
+                parameters: parameters.map(|text| parameter(text, binding)).collect::<Option<_>>()?,
+                result: pattern(result, binding)?,
+                result_name: result_name.map(str::to_owned),
+                returns_set: self.returns_set,
+                volatility: Volatility::Immutable,
+                is_extension: false,
+                implementation: implementation(self.implementation.unwrap_or(first), name)?,
+                description,
+            };
+            self.flags.iter().try_for_each(|flag| set_flag(&mut function, flag))?;
+            Some(function)
+        };
+        self.bindings.iter().map(function).collect()
+    }
+}
+
+fn set_flag(function: &mut Function, flag: &str) -> Option<()> {
+    match flag {
+        "stable" => function.volatility = Volatility::Stable,
+        "volatile" => function.volatility = Volatility::Volatile,
+        "effects" => function.volatility = Volatility::Effects,
+        "aggregate" => function.kind = Kind::Aggregate,
+        "ordered" => function.kind = Kind::OrderedSet,
+        "window" => function.kind = Kind::Window,
+        "procedure" => function.kind = Kind::Procedure,
+        "extension" => function.is_extension = true,
+        _ => return None,
+    }
+    Some(())
+}
+
+fn implementation(text: &'static str, name: &'static str) -> Option<Implementation> {
+    let named = |kernel: &'static str| if kernel == "*" { name } else { kernel };
+    Some(match text.split_once(' ') {
+        Some(("zoned", kernel)) => Implementation::Zoned(named(kernel)),
+        Some(("textual", kernel)) => Implementation::Textual(named(kernel)),
+        Some(("sql", sql)) => Implementation::Sql(sql, OnceLock::new()),
+        Some(("query", sql)) => Implementation::Query(sql),
+        Some(_) => return None,
+        None if text == "compare" => Implementation::Compare(Comparison::parse(name)?),
+        None => match text.strip_prefix('@') {
+            Some(special) => Implementation::Special(Special::parse(special)?),
+            None => Implementation::Kernel(named(text)),
+        },
+    })
+}
+
+fn parameter(text: &'static str, binding: &[(&str, &str)]) -> Option<Parameter> {
+    let (is_variadic, text) = text.strip_prefix("variadic ").map_or((false, text), |rest| (true, rest));
+    let (text, absent) = match (text.split_once(":="), text.strip_suffix('?')) {
+        (Some((text, value)), _) => (text, Absent::Default((value != "NULL").then_some(value))),
+        (_, Some(text)) => (text, Absent::Omitted),
+        _ => (text, Absent::Refused),
+    };
+    let (name, of) = text.split_once(' ').map_or((None, text), |(name, of)| (Some(name.to_owned()), of));
+    Some(Parameter { name, of: pattern(of, binding)?, absent, is_variadic })
+}
+
+fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<Pattern> {
+    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
+    Some(match text {
+        "any" => Pattern::Any,
+        "anyelement" => Pattern::Element,
+        "anynonarray" => Pattern::NonArray,
+        "anyenum" => Pattern::Enum,
+        "anyarray" => Pattern::Array,
+        "anycompatible" => Pattern::Compatible,
+        "anycompatiblearray" => Pattern::CompatibleArray,
+        "record" => Pattern::Record,
+        "object" => Pattern::Object,
+        "zone" => Pattern::Zone,
+        "widest" => Pattern::Widest,
+        "innermost" => Pattern::Innermost,
+        "numbered" => Pattern::Numbered,
+        "derived" => Pattern::Derived,
+        text => Pattern::Exact(exact(text, binding)?),
+    })
+}
+
+fn exact(text: &str, binding: &[(&str, &str)]) -> Option<Type> {
+    if let Some(fields) = text.strip_prefix('(') {
+        let field =
+            |text: &str| text.split_once(' ').and_then(|(name, of)| Some(Field::new(name, exact(of, binding)?)));
+        return fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>().map(Type::record);
+    }
+    if let Some(element) = text.strip_suffix("[]") {
+        return exact(element, binding).map(Type::array);
+    }
+    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
+    CatalogType::parse(text).map(Type::Catalog).or_else(|| SqlType::parse(text).map(|of| Type::of_sql(&of).0))
+}

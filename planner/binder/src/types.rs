@@ -1,0 +1,362 @@
+//! The types of expressions. A type's length or digits are no part of it, but a [`Typmod`] beside it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, as_string_array};
+use arrow::datatypes::{DataType, Field as ArrowField};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
+use meridian_proto::types::SQL_TYPE_KEY;
+
+use crate::Result;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Type {
+    /// The type of a quoted literal, a NULL or a parameter, until its context gives it one.
+    Unknown,
+    Bool,
+    Int2,
+    Int4,
+    Int8,
+    Float4,
+    Float8,
+    Numeric,
+    Text,
+    Varchar,
+    Char,
+    Timestamptz,
+    Timestamp,
+    Date,
+    Time,
+    Interval,
+    Uuid,
+    Bytea,
+    Jsonb,
+    /// A type of the catalogs, but none of their arrays.
+    Catalog(CatalogType),
+    Enum(Arc<EnumType>),
+    Array(Arc<Type>),
+    Record(Arc<Record>),
+    /// A result of one of DataFusion's own functions that SQL has no type for. Only such functions take it.
+    Foreign(DataType),
+}
+
+pub const OID: Type = Type::Catalog(CatalogType::Oid);
+pub const NAME: Type = Type::Catalog(CatalogType::Name);
+
+/// The length or the digits that a column or a cast declares. That of an array applies to its elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Typmod {
+    Length(u32),
+    /// Precision and scale of a numeric.
+    Digits(u8, i8),
+    Time(Modifier),
+}
+
+/// A column of a relation, or a field of a record.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Field {
+    pub name: String,
+    pub of: Type,
+    pub typmod: Option<Typmod>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Record {
+    /// The relation whose row type this is; `None` for the type `record`.
+    pub name: Option<Name>,
+    pub fields: Vec<Field>,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct EnumType {
+    pub oid: u32,
+    pub namespace: String,
+    pub name: String,
+    /// Whether the name alone finds the type.
+    pub is_visible: bool,
+    pub labels: Vec<String>,
+}
+
+/// The enum types of a statement's catalog.
+#[derive(Clone, Debug, Default)]
+pub struct Enums(pub Vec<Arc<EnumType>>);
+
+/// PostgreSQL's `typcategory`. Values of different categories have no common type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Category {
+    Array,
+    Boolean,
+    Composite,
+    DateTime,
+    Enum,
+    Number,
+    String,
+    Timespan,
+    Other,
+}
+
+impl Type {
+    #[must_use]
+    pub fn array(self) -> Self {
+        Self::Array(Arc::new(self))
+    }
+
+    #[must_use]
+    pub fn record(fields: Vec<Field>) -> Self {
+        Self::Record(Arc::new(Record { name: None, fields }))
+    }
+
+    /// The type of the elements of an array, or of one of the catalogs' vectors.
+    #[must_use]
+    pub fn element(&self) -> Option<&Self> {
+        match self {
+            Self::Array(element) => Some(element),
+            Self::Catalog(CatalogType::Int2Vector) => Some(&Self::Int2),
+            Self::Catalog(CatalogType::OidVector) => Some(&Self::Catalog(CatalogType::Oid)),
+            _ => None,
+        }
+    }
+
+    /// The type of the values at the bottom of an array of any dimensions.
+    #[must_use]
+    pub fn innermost(&self) -> &Self {
+        self.element().map_or(self, Self::innermost)
+    }
+
+    #[must_use]
+    pub fn category(&self) -> Category {
+        match self {
+            Self::Bool => Category::Boolean,
+            Self::Int2 | Self::Int4 | Self::Int8 | Self::Float4 | Self::Float8 | Self::Numeric => Category::Number,
+            Self::Text | Self::Varchar | Self::Char | Self::Catalog(CatalogType::Name) => Category::String,
+            Self::Timestamptz | Self::Timestamp | Self::Date | Self::Time => Category::DateTime,
+            Self::Interval => Category::Timespan,
+            Self::Enum(_) => Category::Enum,
+            Self::Record(_) => Category::Composite,
+            other if other.is_oid() => Category::Number,
+            other if other.element().is_some() => Category::Array,
+            _ => Category::Other,
+        }
+    }
+
+    /// Whether values of the same category are converted to this type when there is a choice.
+    #[must_use]
+    pub fn is_preferred(&self) -> bool {
+        matches!(self, Self::Bool | Self::Float8 | Self::Text | Self::Timestamptz | Self::Interval) || *self == OID
+    }
+
+    #[must_use]
+    pub fn is_integer(&self) -> bool {
+        matches!(self, Self::Int2 | Self::Int4 | Self::Int8)
+    }
+
+    #[must_use]
+    pub fn is_float(&self) -> bool {
+        matches!(self, Self::Float4 | Self::Float8)
+    }
+
+    #[must_use]
+    pub fn is_string(&self) -> bool {
+        self.category() == Category::String
+    }
+
+    /// Whether this is `oid`, or a type such as `regclass` that shows an OID by a name.
+    #[must_use]
+    pub fn is_oid(&self) -> bool {
+        matches!(self, Self::Catalog(of) if *of == CatalogType::Oid || of.is_named())
+    }
+
+    /// The type and typmod of a column.
+    #[must_use]
+    pub fn of_sql(sql_type: &SqlType) -> (Self, Option<Typmod>) {
+        let plain = match sql_type {
+            SqlType::Bool => Self::Bool,
+            SqlType::Int2 => Self::Int2,
+            SqlType::Int4 => Self::Int4,
+            SqlType::Int8 => Self::Int8,
+            SqlType::Float4 => Self::Float4,
+            SqlType::Float8 => Self::Float8,
+            SqlType::Numeric(digits) => return (Self::Numeric, digits.map(|(all, scale)| Typmod::Digits(all, scale))),
+            SqlType::Text => Self::Text,
+            SqlType::Varchar(length) => return (Self::Varchar, length.map(Typmod::Length)),
+            SqlType::Char(length) => return (Self::Char, Some(Typmod::Length(*length))),
+            SqlType::Timestamptz => Self::Timestamptz,
+            SqlType::Timestamp => Self::Timestamp,
+            SqlType::Date => Self::Date,
+            SqlType::Time => Self::Time,
+            SqlType::Interval => Self::Interval,
+            SqlType::Uuid => Self::Uuid,
+            SqlType::Bytea => Self::Bytea,
+            SqlType::Jsonb => Self::Jsonb,
+            SqlType::Array(element) => {
+                let (element, typmod) = Self::of_sql(element);
+                return (element.array(), typmod);
+            }
+        };
+        (plain, None)
+    }
+
+    #[must_use]
+    pub fn of_catalog(of: CatalogType) -> Self {
+        match of {
+            CatalogType::OidArray => OID.array(),
+            of => of.element().map_or(Self::Catalog(of), |element| Self::Catalog(element).array()),
+        }
+    }
+
+    /// The natural type of an Arrow type.
+    #[must_use]
+    pub fn of_arrow(data_type: &DataType) -> Self {
+        match data_type {
+            DataType::UInt64 => Self::Numeric,
+            other => SqlType::of_arrow(other).map_or_else(|| Self::Foreign(other.clone()), |of| Self::of_sql(&of).0),
+        }
+    }
+
+    /// The type of a column that stores such values. Types that tables lack are held as the nearest one that they have.
+    #[must_use]
+    pub fn sql_type(&self, typmod: Option<Typmod>) -> SqlType {
+        match (self, typmod) {
+            (Self::Bool, _) => SqlType::Bool,
+            (Self::Int2, _) => SqlType::Int2,
+            (Self::Int4, _) => SqlType::Int4,
+            (Self::Int8, _) => SqlType::Int8,
+            (Self::Float4, _) => SqlType::Float4,
+            (Self::Float8, _) => SqlType::Float8,
+            (Self::Numeric, Some(Typmod::Digits(all, scale))) => SqlType::Numeric(Some((all, scale))),
+            (Self::Numeric, _) => SqlType::Numeric(None),
+            (Self::Varchar, Some(Typmod::Length(length))) => SqlType::Varchar(Some(length)),
+            (Self::Varchar, _) => SqlType::Varchar(None),
+            (Self::Char, Some(Typmod::Length(length))) => SqlType::Char(length),
+            (Self::Timestamptz, _) => SqlType::Timestamptz,
+            (Self::Timestamp, _) => SqlType::Timestamp,
+            (Self::Date, _) => SqlType::Date,
+            (Self::Time, _) => SqlType::Time,
+            (Self::Interval, _) => SqlType::Interval,
+            (Self::Uuid, _) => SqlType::Uuid,
+            (Self::Bytea, _) => SqlType::Bytea,
+            (Self::Jsonb, _) => SqlType::Jsonb,
+            (Self::Array(element), _) => SqlType::Array(Box::new(element.sql_type(typmod))),
+            (Self::Catalog(of), _) if !of.is_written_out() && of.arrow() == DataType::UInt32 => SqlType::Int8,
+            _ => SqlType::Text,
+        }
+    }
+
+    /// The Arrow type of such values. A numeric without a typmod may also be a decimal, where all its values fit one.
+    #[must_use]
+    pub fn arrow(&self, typmod: Option<Typmod>) -> DataType {
+        match self {
+            Self::Catalog(of) => of.arrow(),
+            Self::Array(element) => DataType::new_list(element.arrow(typmod), true),
+            Self::Record(record) => record_of(record.fields.iter().map(|field| field.of.arrow(field.typmod))),
+            Self::Foreign(data_type) => data_type.clone(),
+            other => other.sql_type(typmod).arrow(),
+        }
+    }
+
+    /// The type of the catalogs that this type is, also as an array.
+    #[must_use]
+    pub fn catalog_type(&self) -> Option<CatalogType> {
+        match self {
+            Self::Catalog(of) => Some(*of),
+            Self::Array(element) => CatalogType::parse(&format!("{}[]", element.catalog_type()?.name())),
+            _ => None,
+        }
+    }
+
+    /// The name that `format_type` returns for the type with a typmod.
+    #[must_use]
+    pub fn shown(&self, typmod: Option<Typmod>) -> String {
+        match (self, typmod) {
+            (Self::Array(element), _) => format!("{}[]", element.innermost().shown(typmod)),
+            (_, Some(Typmod::Time(modifier))) => modifier.type_name(&self.sql_type(None)),
+            (_, Some(_)) => self.sql_type(typmod).to_string(),
+            (_, None) => self.to_string(),
+        }
+    }
+}
+
+/// The Arrow type of records with these fields. Names stay with the [`Type`].
+pub fn record_of(fields: impl IntoIterator<Item = DataType>) -> DataType {
+    let field = |(place, of): (usize, DataType)| ArrowField::new(format!("c{place}"), of, true);
+    DataType::Struct(fields.into_iter().enumerate().map(field).collect())
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => f.write_str("unknown"),
+            Self::Char => f.write_str("character"),
+            Self::Catalog(of) => f.write_str(of.name()),
+            Self::Enum(of) => f.write_str(&of.shown()),
+            Self::Array(element) => write!(f, "{}[]", element.innermost()),
+            Self::Record(record) => match &record.name {
+                Some(name) => f.write_str(&quote_identifier(&name.name)),
+                None => f.write_str("record"),
+            },
+            Self::Foreign(_) => f.write_str("internal"),
+            other => other.sql_type(None).fmt(f),
+        }
+    }
+}
+
+impl Field {
+    #[must_use]
+    pub fn new(name: impl Into<String>, of: Type) -> Self {
+        Self { name: name.into(), of, typmod: None }
+    }
+
+    /// The column that an Arrow field describes by its metadata.
+    pub fn of_arrow(field: &ArrowField, enum_of: impl FnOnce(u32) -> Option<Arc<EnumType>>) -> Self {
+        let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), Modifier::of_field(field)) {
+            (Some(of), ..) if of.arrow() == *field.data_type() => (Type::of_catalog(of), None),
+            (_, _, Some(Modifier::Enum(oid))) => (enum_of(oid).map_or(Type::Text, Type::Enum), None),
+            (_, Some(of), Some(modifier)) => (Type::of_sql(&of).0, Some(Typmod::Time(modifier))),
+            (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => Type::of_sql(&of),
+            _ => (Type::of_arrow(field.data_type()), None),
+        };
+        Self { name: field.name().clone(), of, typmod }
+    }
+}
+
+impl EnumType {
+    #[must_use]
+    pub fn shown(&self) -> String {
+        let name = quote_identifier(&self.name);
+        if self.is_visible { name } else { format!("{}.{name}", quote_identifier(&self.namespace)) }
+    }
+
+    /// Fails with 22P02 unless all texts are labels.
+    pub fn check(&self, texts: &ArrayRef) -> Result<()> {
+        as_string_array(texts).iter().flatten().try_for_each(|text| self.check_label(text))
+    }
+
+    pub(crate) fn check_label(&self, text: &str) -> Result<()> {
+        if self.labels.iter().any(|label| label == text) {
+            return Ok(());
+        }
+        let message = format!("invalid input value for enum {}: \"{text}\"", self.shown());
+        Err(SqlError::new(INVALID_TEXT_REPRESENTATION, message))
+    }
+}
+
+impl Enums {
+    #[must_use]
+    pub fn by_oid(&self, oid: u32) -> Option<&Arc<EnumType>> {
+        self.0.iter().find(|of| of.oid == oid)
+    }
+
+    #[must_use]
+    pub fn by_name(&self, name: &Name) -> Option<&Arc<EnumType>> {
+        self.0.iter().find(|of| {
+            of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
+        })
+    }
+}

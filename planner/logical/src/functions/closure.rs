@@ -1,0 +1,129 @@
+//! A compiled expression as a function. Its first input is a value, or each element of an array. The others are the
+//! values that it takes from its surroundings.
+
+use std::hash::{Hash, Hasher};
+use std::iter::repeat_n;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
+use arrow::buffer::OffsetBuffer;
+use arrow::compute::{cast, take};
+use arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use datafusion::physical_expr::PhysicalExpr;
+use meridian_hyperfunctions::string_budget::column_of;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Over {
+    Value,
+    /// The elements of the outermost dimension. Each further dimension has a closure within the body.
+    Elements,
+}
+
+#[derive(Debug)]
+pub(crate) struct Closure {
+    over: Over,
+    body: Expr,
+    compiled: Arc<dyn PhysicalExpr>,
+    inputs: SchemaRef,
+    body_type: DataType,
+    /// Shows the body, since DataFusion tells the columns of a plan apart by the names of their expressions.
+    name: String,
+    signature: Signature,
+}
+
+impl Closure {
+    pub(crate) fn new(
+        over: Over,
+        body: Expr,
+        compiled: Arc<dyn PhysicalExpr>,
+        inputs: SchemaRef,
+        body_type: DataType,
+    ) -> Self {
+        let name = format!("{}[{body}]", if over == Over::Value { "once" } else { "each" });
+        let volatility = if body.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
+        Self { over, body, compiled, inputs, body_type, name, signature: Signature::variadic_any(volatility) }
+    }
+
+    fn evaluate(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
+        if columns[0].is_empty() {
+            return Ok(new_empty_array(&self.body_type));
+        }
+        // Equal SQL types may differ in the names and the nullability of their nested fields.
+        let held = |(column, field): (&ArrayRef, &FieldRef)| cast(column, field.data_type());
+        let columns = columns.iter().zip(self.inputs.fields()).map(held).collect::<Result<_, _>>()?;
+        let batch = RecordBatch::try_new(Arc::clone(&self.inputs), columns)?;
+        Ok(cast(&column_of(&self.compiled.evaluate(&batch)?, batch.num_rows())?, &self.body_type)?)
+    }
+
+    fn of_elements(&self, arrays: &ArrayRef, others: &[ColumnarValue]) -> Result<ArrayRef> {
+        let item = Arc::new(Field::new_list_field(self.body_type.clone(), true));
+        let Some(lists) = arrays.as_list_opt::<i32>() else {
+            return Ok(new_null_array(&DataType::List(item), arrays.len()));
+        };
+        // Arrow may store elements below a NULL list, or outside of a slice. The body must not fail on those.
+        let offsets = lists.value_offsets();
+        let span = |row: usize| if lists.is_null(row) { 0..0 } else { offsets[row] as u64..offsets[row + 1] as u64 };
+        let lengths: Vec<usize> = (0..lists.len()).map(|row| span(row).count()).collect();
+        let places = UInt64Array::from_iter_values((0..lists.len()).flat_map(span));
+        let mut columns = vec![take(lists.values(), &places, None)?];
+        for other in others {
+            columns.push(match other {
+                ColumnarValue::Scalar(_) => column_of(other, places.len())?,
+                ColumnarValue::Array(values) => {
+                    let rows = (0_u64..).zip(&lengths).flat_map(|(row, length)| repeat_n(row, *length));
+                    take(values, &UInt64Array::from_iter_values(rows), None)?
+                }
+            });
+        }
+        let (offsets, elements) = (OffsetBuffer::from_lengths(lengths), self.evaluate(&columns)?);
+        Ok(Arc::new(ListArray::try_new(item, offsets, elements, lists.nulls().cloned())?))
+    }
+}
+
+impl PartialEq for Closure {
+    fn eq(&self, other: &Self) -> bool {
+        (self.over, &self.body, &self.inputs) == (other.over, &other.body, &other.inputs)
+    }
+}
+
+impl Eq for Closure {}
+
+impl Hash for Closure {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.over, &self.body).hash(state);
+    }
+}
+
+impl ScalarUDFImpl for Closure {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(match self.over {
+            Over::Value => self.body_type.clone(),
+            Over::Elements => DataType::new_list(self.body_type.clone(), true),
+        })
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let is_constant = self.signature.volatility != Volatility::Volatile
+            && args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let rows = if is_constant { 1 } else { args.number_rows };
+        let column = |arg: &ColumnarValue| column_of(arg, rows);
+        let result = match self.over {
+            Over::Value => self.evaluate(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
+            Over::Elements => self.of_elements(&column(&args.args[0])?, &args.args[1..])?,
+        };
+        if is_constant {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
+    }
+}

@@ -1,0 +1,144 @@
+//! Object identifiers. `'t'::regclass` and `oid::regclass` are converted by the names in the statement's catalog.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray, UInt32Array};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Field, Int64Type, UInt32Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+
+/// Looks up catalog objects for a statement.
+pub trait Objects: fmt::Debug + Send + Sync {
+    /// # Errors
+    /// The error of PostgreSQL's input function for the type if there is no such object.
+    fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError>;
+
+    /// The object's name as its type shows it; `None` if there is no such object.
+    fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Direction {
+    Read,
+    Write,
+}
+
+/// The OID for a name, or the text for an OID or a vector.
+pub(crate) fn identify(objects: Arc<dyn Objects>, direction: Direction, catalog_type: CatalogType, of: Expr) -> Expr {
+    let signature = Signature::any(1, Volatility::Immutable);
+    ScalarUDF::from(Identify { direction, catalog_type, objects, signature }).call(vec![of])
+}
+
+#[derive(Debug)]
+struct Identify {
+    direction: Direction,
+    catalog_type: CatalogType,
+    objects: Arc<dyn Objects>,
+    signature: Signature,
+}
+
+impl PartialEq for Identify {
+    fn eq(&self, other: &Self) -> bool {
+        (self.direction, self.catalog_type) == (other.direction, other.catalog_type)
+            && Arc::ptr_eq(&self.objects, &other.objects)
+    }
+}
+
+impl Eq for Identify {}
+
+impl Hash for Identify {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.direction, self.catalog_type).hash(state);
+    }
+}
+
+impl ScalarUDFImpl for Identify {
+    fn name(&self) -> &'static str {
+        match self.direction {
+            Direction::Read => "identifier_in",
+            Direction::Write => "identifier_out",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(if self.direction == Direction::Read { self.catalog_type.arrow() } else { self.catalog_type.written() })
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let [argument] = args.args.as_slice() else { return internal_err!("{} takes one value", self.name()) };
+        let whole = matches!(argument, ColumnarValue::Scalar(_));
+        let values = argument.to_array(if whole { 1 } else { args.number_rows })?;
+        let result =
+            if self.catalog_type.element().is_some() { self.of_arrays(values)? } else { self.of_values(&values)? };
+        if whole {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
+    }
+}
+
+impl Identify {
+    fn of_values(&self, values: &ArrayRef) -> Result<ArrayRef> {
+        match self.direction {
+            Direction::Read => self.read(&cast(values, &DataType::Utf8)?),
+            Direction::Write => self.write(values),
+        }
+    }
+
+    fn of_arrays(&self, values: ArrayRef) -> Result<ArrayRef> {
+        let Some(lists) = values.as_list_opt::<i32>() else { return internal_err!("{} takes arrays", self.name()) };
+        let elements = self.of_values(lists.values())?;
+        let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
+        Ok(Arc::new(ListArray::try_new(item, lists.offsets().clone(), elements, lists.nulls().cloned())?))
+    }
+
+    fn kind_of_object(&self) -> CatalogType {
+        self.catalog_type.element().unwrap_or(self.catalog_type)
+    }
+
+    fn read(&self, texts: &ArrayRef) -> Result<ArrayRef> {
+        let texts = texts.as_string::<i32>();
+        let find = |text: Option<&str>| text.map(|text| self.objects.find(self.kind_of_object(), text)).transpose();
+        let oids = texts.iter().map(find).collect::<Result<UInt32Array, SqlError>>().map_err(external)?;
+        Ok(Arc::new(oids))
+    }
+
+    fn write(&self, values: &ArrayRef) -> Result<ArrayRef> {
+        if self.catalog_type.is_vector() {
+            return write_vectors(values);
+        }
+        let oids = cast(values, &DataType::UInt32)?;
+        let write = |oid: u32| -> Result<String, SqlError> {
+            if oid == 0 {
+                return Ok("-".to_owned());
+            }
+            Ok(self.objects.name(self.kind_of_object(), oid)?.unwrap_or_else(|| oid.to_string()))
+        };
+        let texts = oids.as_primitive::<UInt32Type>().iter().map(|oid| oid.map(write).transpose());
+        Ok(Arc::new(texts.collect::<Result<StringArray, SqlError>>().map_err(external)?))
+    }
+}
+
+/// Writes vectors with blanks between their elements.
+fn write_vectors(values: &ArrayRef) -> Result<ArrayRef> {
+    let Some(lists) = values.as_list_opt::<i32>() else { return internal_err!("a vector is a list") };
+    let text = |elements: Option<ArrayRef>| -> Result<Option<String>> {
+        let Some(elements) = elements else { return Ok(None) };
+        let numbers: Int64Array = cast(&elements, &DataType::Int64)?.as_primitive::<Int64Type>().clone();
+        let numbers: Vec<_> = numbers.iter().flatten().map(|number| number.to_string()).collect();
+        Ok(Some(numbers.join(" ")))
+    };
+    Ok(Arc::new(lists.iter().map(text).collect::<Result<StringArray>>()?))
+}

@@ -1,0 +1,214 @@
+//! Records: their fields, their text form and their order. A record is given to these functions as a flag that says
+//! whether it is there, followed by its fields. A record of NULLs differs from a NULL.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, ListBuilder, StringArray, StringBuilder, StructArray, new_null_array,
+};
+use arrow::buffer::NullBuffer;
+use arrow::compute::{SortOptions, cast, is_null, nullif};
+use arrow::datatypes::{DataType, Fields};
+use arrow::row::{RowConverter, SortField};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_hyperfunctions::properties::Properties;
+use meridian_hyperfunctions::string_budget::column_of;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
+use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
+
+pub(crate) const ROW_OF: &str = "row_of";
+
+/// `(is_there, fields...)`: the record of this type.
+pub(crate) fn row_of(record: DataType) -> ScalarUDF {
+    function(Kind::Row, record)
+}
+
+/// `(record, position)`: the field, which has this type. Positions begin at 0.
+pub(crate) fn field_of(field: DataType) -> ScalarUDF {
+    function(Kind::Field, field)
+}
+
+/// `(is_there, texts...)`: the text of a record.
+pub(crate) fn record_out() -> ScalarUDF {
+    function(Kind::Write, DataType::Utf8)
+}
+
+/// `(text, count)`: the array of the texts of a record's fields.
+pub(crate) fn record_in() -> ScalarUDF {
+    function(Kind::Read, DataType::new_list(DataType::Utf8, true))
+}
+
+/// `(is_there, keys...)`: bytes that sort as the keys do, with NULL after all values.
+pub(crate) fn row_key() -> ScalarUDF {
+    function(Kind::Key, DataType::Binary)
+}
+
+fn function(kind: Kind, result: DataType) -> ScalarUDF {
+    ScalarUDF::from(Records { kind, result, signature: Signature::variadic_any(Volatility::Immutable) })
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Row,
+    Field,
+    Write,
+    Read,
+    Key,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Records {
+    kind: Kind,
+    result: DataType,
+    signature: Signature,
+}
+
+impl Properties for Records {
+    fn is_total(&self) -> bool {
+        self.kind != Kind::Read
+    }
+
+    fn is_lasting(&self) -> bool {
+        true
+    }
+}
+
+impl ScalarUDFImpl for Records {
+    fn name(&self) -> &'static str {
+        match self.kind {
+            Kind::Row => ROW_OF,
+            Kind::Field => "field_of",
+            Kind::Write => "record_out",
+            Kind::Read => "record_in",
+            Kind::Key => "row_key",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(self.result.clone())
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let is_constant = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let rows = if is_constant { 1 } else { args.number_rows };
+        let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
+        let result = match (self.kind, &self.result) {
+            _ if rows == 0 => new_null_array(&self.result, 0),
+            (Kind::Row, DataType::Struct(fields)) => records(fields, &columns)?,
+            (Kind::Row, other) => return internal_err!("{other} is no record"),
+            (Kind::Field, of) => field(&columns[0], number(&columns[1])?, of)?,
+            (Kind::Write, _) => write(&columns)?,
+            (Kind::Read, _) => read(&columns[0], number(&columns[1])?)?,
+            (Kind::Key, _) => keys(&columns)?,
+        };
+        if is_constant {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
+    }
+}
+
+fn number(constants: &ArrayRef) -> Result<usize> {
+    match ScalarValue::try_from_array(constants, 0)? {
+        ScalarValue::UInt64(Some(number)) => Ok(number as usize),
+        other => internal_err!("{other} is no number of fields"),
+    }
+}
+
+fn presence(flags: &ArrayRef) -> Result<NullBuffer> {
+    Ok(cast(flags, &DataType::Boolean)?.as_boolean().iter().map(|flag| flag == Some(true)).collect())
+}
+
+fn records(fields: &Fields, columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = columns[1..].iter().zip(fields).map(|(column, field)| cast(column, field.data_type()));
+    let (values, nulls) = (values.collect::<Result<_, _>>()?, presence(&columns[0])?);
+    Ok(Arc::new(StructArray::try_new_with_length(fields.clone(), values, Some(nulls), columns[0].len())?))
+}
+
+fn field(records: &ArrayRef, position: usize, of: &DataType) -> Result<ArrayRef> {
+    let Some(values) = records.as_struct_opt().and_then(|records| records.columns().get(position)) else {
+        return Ok(new_null_array(of, records.len()));
+    };
+    // Arrow may store values below a NULL record.
+    Ok(cast(&nullif(values, &is_null(records)?)?, of)?)
+}
+
+/// The flag is encoded too, so that records without fields have keys.
+fn keys(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let options = SortOptions { descending: false, nulls_first: false };
+    let field = |column: &ArrayRef| SortField::new_with_options(column.data_type().clone(), options);
+    let rows = RowConverter::new(columns.iter().map(field).collect())?.convert_columns(columns)?;
+    let presence = presence(&columns[0])?;
+    let keys = rows.iter().zip(presence.iter()).map(|(row, is_there)| is_there.then(|| row.data()));
+    Ok(Arc::new(keys.collect::<BinaryArray>()))
+}
+
+fn write(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let fields = columns[1..].iter().map(|texts| cast(texts, &DataType::Utf8)).collect::<Result<Vec<_>, _>>()?;
+    let record = |row: usize| {
+        let text = |texts: &ArrayRef| texts.is_valid(row).then(|| quoted(texts.as_string::<i32>().value(row)));
+        format!("({})", fields.iter().map(|texts| text(texts).unwrap_or_default()).collect::<Vec<_>>().join(","))
+    };
+    let presence = presence(&columns[0])?;
+    let texts = presence.iter().enumerate().map(|(row, is_there)| is_there.then(|| record(row)));
+    Ok(Arc::new(texts.collect::<StringArray>()))
+}
+
+fn quoted(text: &str) -> String {
+    if text.is_empty() || text.contains(|letter| is_blank(letter) || "\"\\(),".contains(letter)) {
+        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
+    } else {
+        text.to_owned()
+    }
+}
+
+fn is_blank(letter: char) -> bool {
+    letter.is_ascii_whitespace() || letter == '\u{b}'
+}
+
+fn read(texts: &ArrayRef, count: usize) -> Result<ArrayRef> {
+    let (texts, mut lists) = (cast(texts, &DataType::Utf8)?, ListBuilder::new(StringBuilder::new()));
+    for text in texts.as_string::<i32>() {
+        let fields = |text: &str| {
+            fields_in(text, count).map_err(|detail| {
+                let message = format!("malformed record literal: \"{text}\"");
+                external(SqlError::new(INVALID_TEXT_REPRESENTATION, message).with_detail(detail))
+            })
+        };
+        lists.append_option(text.map(fields).transpose()?);
+    }
+    Ok(Arc::new(lists.finish()))
+}
+
+/// Fails with the detail of PostgreSQL's error.
+fn fields_in(text: &str, count: usize) -> Result<Vec<Option<String>>, &'static str> {
+    const END: &str = "Unexpected end of input.";
+    let rest = text.trim_start_matches(is_blank).strip_prefix('(').ok_or("Missing left parenthesis.")?;
+    let (mut letters, mut fields) = (rest.chars().peekable(), Vec::with_capacity(count));
+    for position in 0..count {
+        if position > 0 && letters.next() != Some(',') {
+            return Err("Too few columns.");
+        }
+        let (mut field, mut is_quoted) = (None::<String>, false);
+        while is_quoted || !matches!(letters.peek(), Some(',' | ')')) {
+            let field = field.get_or_insert_default();
+            match letters.next().ok_or(END)? {
+                '\\' => field.push(letters.next().ok_or(END)?),
+                '"' if is_quoted && letters.next_if_eq(&'"').is_some() => field.push('"'),
+                '"' => is_quoted = !is_quoted,
+                letter => field.push(letter),
+            }
+        }
+        fields.push(field);
+    }
+    if letters.next() != Some(')') {
+        return Err("Too many columns.");
+    }
+    if letters.all(is_blank) { Ok(fields) } else { Err("Junk after right parenthesis.") }
+}

@@ -1,0 +1,240 @@
+//! Builds DataFusion's plan for a bound query. No decision about meaning is left, only how values are held: a numeric
+//! is a decimal where all its values fit one, and values that are equal with other bytes are compared by keys.
+//!
+//! Every column of a statement has a name of its own, so no rule of DataFusion can take one for another.
+
+mod value;
+mod kernels;
+mod closures;
+mod numbers;
+mod records;
+mod texts;
+mod casts;
+mod keys;
+mod json;
+mod calls;
+mod choices;
+mod aggregates;
+mod subqueries;
+mod expressions;
+mod sets;
+mod windows;
+mod gaps;
+mod groups;
+mod ctes;
+mod set_operations;
+mod from;
+mod limits;
+mod select;
+mod outputs;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::{Column, DFSchema, TableReference};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan, Projection};
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::tree;
+use meridian_planner_syntax::output_names::HIDDEN;
+
+use self::ctes::CteRows;
+pub(crate) use self::kernels::derive;
+pub(crate) use self::value::Value;
+use crate::generic_plan::GenericPlanBuilder;
+use crate::relations::Relations;
+
+type Result<T> = std::result::Result<T, SqlError>;
+
+/// The facts about a statement that its plan depends on.
+#[derive(Clone, Copy)]
+pub(crate) struct Statement<'a> {
+    pub base: &'a SessionState,
+    pub environment: &'a Arc<Environment>,
+    pub relations: &'a dyn Relations,
+    /// The plan parameters, if the plan is to be cached. It must then contain nothing of this statement alone.
+    pub generic: Option<&'a GenericPlanBuilder<'a>>,
+    /// Whether the plan only tells its columns, so that parameters need no values.
+    pub is_described: bool,
+}
+
+pub(crate) struct Lowering<'a> {
+    statement: Statement<'a>,
+    /// The catalogs of the views around the expression at hand, the innermost last.
+    owners: Vec<Box<dyn Relations>>,
+    /// One frame for each level of the bound tree, the innermost last.
+    frames: Vec<Frame>,
+    /// The number of subqueries of the plan around the expression at hand.
+    depth: usize,
+    /// The types of all columns so far.
+    columns: HashMap<Column, DataType>,
+    qualifiers: HashSet<String>,
+    /// The number of names that were made up.
+    names: usize,
+    /// The number of relations so far, with all copies of CTEs and views.
+    relations: usize,
+    pub has_subqueries: bool,
+    /// Whether a function waits for other nodes or sessions.
+    pub has_awaited_calls: bool,
+}
+
+/// The values of one level's columns, aggregates, windows and sets in the plan that is being built.
+#[derive(Default)]
+struct Frame {
+    /// The depth at which these values are columns of the input. Deeper subqueries see them as outer columns.
+    depth: usize,
+    relations: HashMap<usize, Vec<Value>>,
+    /// Expressions that an operator below has computed: keys of groups, and filled gaps.
+    computed: Vec<(tree::Expr, Value)>,
+    /// For each key of grouping sets, whether a row's set lacks it.
+    absences: Vec<(tree::Expr, Value)>,
+    aggregates: Vec<Value>,
+    windows: Vec<Value>,
+    sets: HashMap<usize, Value>,
+    ctes: Vec<CteRows>,
+    /// The scans by which the recursive terms of CTEs read the rows of the step before.
+    work_tables: HashMap<usize, LogicalPlan>,
+}
+
+/// A plan and the columns of its query.
+pub(crate) struct Rows {
+    pub plan: LogicalPlan,
+    pub columns: Vec<Value>,
+}
+
+impl<'a> Lowering<'a> {
+    pub(crate) fn new(statement: Statement<'a>) -> Self {
+        Self {
+            statement,
+            owners: Vec::new(),
+            frames: Vec::new(),
+            depth: 0,
+            columns: HashMap::new(),
+            qualifiers: HashSet::new(),
+            names: 0,
+            relations: 0,
+            has_subqueries: false,
+            has_awaited_calls: false,
+        }
+    }
+
+    fn catalog(&self) -> &dyn Relations {
+        self.owners.last().map_or(self.statement.relations, AsRef::as_ref)
+    }
+
+    fn frame(&mut self) -> &mut Frame {
+        self.frames.last_mut().expect("expressions are lowered within a query")
+    }
+
+    fn in_frame<T>(&mut self, frame: Frame, lower: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.frames.push(Frame { depth: self.depth, ..frame });
+        let lowered = meridian_planner_binder::deeper(|| lower(self));
+        self.frames.pop();
+        lowered
+    }
+
+    /// Lowers a part that is a plan of its own, for which all columns so far are outer ones.
+    fn apart<T>(&mut self, lower: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.depth += 1;
+        let lowered = lower(self);
+        self.depth -= 1;
+        lowered
+    }
+
+    /// A value of the frame `up` levels above, as the expression at hand sees it.
+    fn seen(&self, up: usize, pick: impl FnOnce(&Frame) -> Option<&Value>) -> Result<Value> {
+        let frame = self.frames.len().checked_sub(up + 1).map(|at| &self.frames[at]);
+        let (Some(frame), Some(value)) = (frame, frame.and_then(pick)) else { return Err(lost("a column")) };
+        if frame.depth == self.depth {
+            return Ok(value.clone());
+        }
+        let outer = value.expr.clone().transform_up(|expr| match expr {
+            Expr::Column(column) => {
+                let field =
+                    Field::new(&column.name, self.columns.get(&column).cloned().unwrap_or(DataType::Null), true);
+                Ok(Transformed::yes(Expr::OuterReferenceColumn(Arc::new(field), column)))
+            }
+            other => Ok(Transformed::no(other)),
+        });
+        Ok(Value::new(outer.data()?, value.data_type.clone()))
+    }
+
+    /// A name that no other column has. EXPLAIN shows its first part.
+    fn name(&mut self, label: &str) -> String {
+        self.names += 1;
+        format!("{}{HIDDEN}{}", meridian_planner_syntax::output_names::shown(label), self.names)
+    }
+
+    /// A qualifier that no other relation has.
+    fn qualifier(&mut self, label: &str) -> TableReference {
+        let is_free = !label.is_empty() && self.qualifiers.insert(label.to_owned());
+        TableReference::bare(if is_free { label.to_owned() } else { self.name(label) })
+    }
+
+    fn column(&mut self, column: Column, data_type: DataType) -> Value {
+        self.columns.insert(column.clone(), data_type.clone());
+        Value::new(Expr::Column(column), data_type)
+    }
+
+    fn columns_of(&mut self, schema: &DFSchema) -> Vec<Value> {
+        schema
+            .iter()
+            .map(|(qualifier, field)| self.column((qualifier, field).into(), field.data_type().clone()))
+            .collect()
+    }
+
+    /// Gives a value a new name. Returns the item for an operator, and the column that it makes.
+    fn named(&mut self, label: &str, value: Value) -> (Expr, Value) {
+        let name = self.name(label);
+        (value.expr.alias(&name), self.column(Column::new_unqualified(name), value.data_type))
+    }
+
+    /// A plan with exactly these values as its columns, whose names differ also without their qualifiers.
+    fn project(&mut self, input: LogicalPlan, values: Vec<(&str, Value)>) -> Result<Rows> {
+        let (mut items, mut columns, mut names) = (Vec::new(), Vec::new(), HashSet::new());
+        for (label, value) in values {
+            let (item, column) = match &value.expr {
+                Expr::Column(column) if names.insert(column.name.clone()) => (value.expr.clone(), value),
+                _ => self.named(label, value),
+            };
+            items.push(item);
+            columns.push(column);
+        }
+        Ok(Rows { plan: projected(input, items)?, columns })
+    }
+
+    /// Adds columns to a plan, and returns the new ones.
+    fn extend(&mut self, input: LogicalPlan, label: &str, values: Vec<Value>) -> Result<Rows> {
+        let mut items: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
+        let (more, columns): (Vec<_>, Vec<_>) = values.into_iter().map(|value| self.named(label, value)).unzip();
+        items.extend(more);
+        Ok(Rows { plan: projected(input, items)?, columns })
+    }
+}
+
+fn projected(input: LogicalPlan, items: Vec<Expr>) -> Result<LogicalPlan> {
+    let is_same = |(item, column): (&Expr, Column)| matches!(item, Expr::Column(own) if *own == column);
+    if matches!(input, LogicalPlan::Projection(_))
+        && items.len() == input.schema().fields().len()
+        && items.iter().zip(input.schema().columns()).all(is_same)
+    {
+        return Ok(input);
+    }
+    Ok(LogicalPlan::Projection(Projection::try_new(items, Arc::new(input))?))
+}
+
+fn filtered(input: LogicalPlan, condition: Expr) -> Result<LogicalPlan> {
+    Ok(LogicalPlan::Filter(Filter::try_new(condition, Arc::new(input))?))
+}
+
+pub(crate) fn one_row() -> LogicalPlan {
+    LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: true, schema: Arc::new(DFSchema::empty()) })
+}
+
+fn lost(what: &str) -> SqlError {
+    SqlError::new(meridian_proto::sqlstate::INTERNAL_ERROR, format!("{what} was lost while the query was planned"))
+}

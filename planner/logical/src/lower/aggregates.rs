@@ -1,0 +1,296 @@
+//! Calls of aggregates, over groups or over windows. One call may be an expression of several of DataFusion's.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::Column;
+use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
+use datafusion::logical_expr::{Expr, Operator, SortExpr, WindowFrame, WindowFunctionDefinition};
+use meridian_hyperfunctions::over_moving_frame;
+use meridian_planner_binder::registry::{Implementation, Kind, Special};
+use meridian_planner_binder::tree;
+use meridian_planner_binder::types::Type;
+
+use super::calls::pair;
+use super::keys::{Use, label, rank};
+use super::value::Typed;
+use super::{Lowering, Result, Value, lost};
+
+/// The calls of one aggregate or window operator.
+#[derive(Default)]
+pub(super) struct Sink {
+    pub calls: Vec<Expr>,
+    /// Whether the calls need several orders. DataFusion sorts for each `array_agg`, but once for the others.
+    pub has_several_orders: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Clauses {
+    pub is_distinct: bool,
+    pub ignores_nulls: bool,
+    pub filter: Option<Expr>,
+    pub order: Vec<SortExpr>,
+    pub over: Option<Over>,
+}
+
+#[derive(Clone)]
+pub(super) struct Over {
+    pub partition: Vec<Expr>,
+    pub order: Vec<SortExpr>,
+    pub frame: WindowFrame,
+}
+
+impl Lowering<'_> {
+    pub(super) fn aggregate(
+        &mut self,
+        sink: &mut Sink,
+        aggregate: &tree::Aggregate,
+        over: Option<Over>,
+    ) -> Result<Value> {
+        let (call, mut values) = (&aggregate.call, self.values(&aggregate.call.arguments)?);
+        self.align_polymorphic(call, &mut values)?;
+        let mut clauses = self.clauses(aggregate, over)?;
+        if aggregate.is_distinct && call.function.special() != Some(Special::Count) {
+            for (value, argument) in
+                values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.of.is_float())
+            {
+                let one_zero = self.key(value.clone(), &argument.of, Use::Hash)?;
+                clauses
+                    .order
+                    .iter_mut()
+                    .filter(|sort| sort.expr == value.expr)
+                    .for_each(|sort| sort.expr = one_zero.expr.clone());
+                *value = one_zero;
+            }
+        }
+        let value = match call.function.implementation {
+            Implementation::Kernel(name) if call.function.kind == Kind::Window && clauses.over.is_some() => {
+                let constants = values.into_iter().map(|value| self.folded(value)).collect();
+                self.emit_window(sink, name, constants, &clauses)?
+            }
+            Implementation::Kernel(name) if call.function.kind == Kind::OrderedSet && !clauses.order.is_empty() => {
+                // DataFusion wants the sorted value first.
+                values.rotate_right(1);
+                let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+                self.emit(sink, name, values, &clauses)?
+            }
+            Implementation::Kernel(name) => self.emit(sink, name, values, &clauses)?,
+            Implementation::Special(special) => self.special_aggregate(sink, special, aggregate, values, clauses)?,
+            _ => return Err(lost(&call.function.name)),
+        };
+        self.conform(value, &aggregate.result)
+    }
+
+    fn clauses(&mut self, aggregate: &tree::Aggregate, over: Option<Over>) -> Result<Clauses> {
+        // These sort by the values themselves.
+        let is_plain = aggregate.is_distinct || aggregate.call.function.kind == Kind::OrderedSet;
+        let mut order = Vec::with_capacity(aggregate.order.len());
+        for sorted in &aggregate.order {
+            let value = self.value(&sorted.by)?;
+            order.push(self.sort(value, if is_plain { &Type::Unknown } else { &sorted.by.of }, sorted)?);
+        }
+        let filter = aggregate.filter.as_ref().map(|filter| self.value(filter)).transpose()?.map(|filter| filter.expr);
+        Ok(Clauses { is_distinct: aggregate.is_distinct, ignores_nulls: aggregate.ignores_nulls, filter, order, over })
+    }
+
+    fn special_aggregate(
+        &mut self,
+        sink: &mut Sink,
+        special: Special,
+        aggregate: &tree::Aggregate,
+        mut values: Vec<Value>,
+        clauses: Clauses,
+    ) -> Result<Value> {
+        let arguments = &aggregate.call.arguments;
+        let of = arguments.first().map_or(&Type::Unknown, |first| &first.of);
+        match special {
+            Special::Count if values.is_empty() => self.emit(sink, "count", vec![Value::constant(1_i64)], &clauses),
+            Special::Count if clauses.is_distinct => {
+                let keys =
+                    values.into_iter().zip(arguments).map(|(value, argument)| self.distinct_key(value, &argument.of));
+                let keys = keys.collect::<Result<_>>()?;
+                self.emit(sink, "count", keys, &clauses)
+            }
+            Special::Count => self.emit(sink, "count", values, &clauses),
+            // 28 digits leave room for ten more in the sum.
+            Special::Sum if *of == Type::Int8 => {
+                self.emit(sink, "sum", vec![values.remove(0).arrow_cast(&DataType::Decimal128(28, 0))], &clauses)
+            }
+            Special::Sum => self.emit(sink, "sum", values, &clauses),
+            Special::Min | Special::Max => {
+                let name = if special == Special::Min { "min" } else { "max" };
+                let Type::Enum(of) = of else { return self.emit(sink, name, values, &clauses) };
+                Ok(label(self.emit(sink, name, vec![rank(values.remove(0), of)], &clauses)?, of))
+            }
+            Special::ArrayAgg => self.gather(sink, values.remove(0), clauses),
+            Special::JsonAgg => {
+                let array = self.gather(sink, values.remove(0), clauses)?;
+                self.json_of(array, Typed { of: &of.clone().array(), typmod: arguments[0].typmod })
+            }
+            Special::JsonObjectAgg => {
+                let [key, value] = pair(values)?;
+                let (key, value) =
+                    (self.json_key(key, (&arguments[0]).into())?, self.json_of(value, (&arguments[1]).into())?);
+                let clauses = Clauses { is_distinct: false, ..clauses };
+                let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
+                self.kernel("jsonb_object_of", lists)
+            }
+            Special::StringAgg => self.string_agg(sink, pair(values)?, clauses),
+            Special::Lag | Special::Lead | Special::NthValue => self.other_row(sink, special, values, &clauses),
+            _ => self.deviation(sink, special, values.remove(0), of, &clauses),
+        }
+    }
+
+    /// An array is kept as bytes, since DataFusion charges each value that it keeps with the whole batch.
+    fn distinct_key(&mut self, value: Value, of: &Type) -> Result<Value> {
+        let key = self.key(value, of, Use::Hash)?;
+        if of.element().is_some() { self.bytes_of(key) } else { Ok(key) }
+    }
+
+    /// PostgreSQL finds distinct values by sorting them, so its results are in that order.
+    fn gather(&mut self, sink: &mut Sink, value: Value, mut clauses: Clauses) -> Result<Value> {
+        if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
+            clauses.order.push(value.expr.clone().sort(true, false));
+        }
+        self.emit(sink, "array_agg", vec![value], &clauses)
+    }
+
+    fn string_agg(&mut self, sink: &mut Sink, [text, delimiter]: [Value; 2], mut clauses: Clauses) -> Result<Value> {
+        let delimiter = self.folded(delimiter);
+        if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
+            clauses.order.push(text.expr.clone().sort(true, false));
+        }
+        if delimiter.literal().is_some() && (clauses.order.is_empty() || !sink.has_several_orders) {
+            return self.emit(sink, "string_agg", vec![text, delimiter], &clauses);
+        }
+        let is_text = text.expr.clone().is_not_null();
+        clauses.filter = Some(clauses.filter.take().into_iter().fold(is_text, Expr::and));
+        let delimiter = self.kernel("concat", vec![delimiter])?;
+        let delimiter = self.folded(delimiter);
+        if delimiter.literal().is_some() {
+            let texts = self.gather(sink, text, clauses)?;
+            return self.kernel("array_to_string", vec![texts, delimiter]);
+        }
+        // Each text follows its own delimiter, except for the first.
+        let (piece, length) =
+            (self.kernel("text_concat", vec![delimiter.clone(), text])?, self.kernel("length", vec![delimiter])?);
+        let (pieces, lengths) = (self.gather(sink, piece, clauses.clone())?, self.gather(sink, length, clauses)?);
+        let whole = self.kernel("array_to_string", vec![pieces, Value::constant("")])?;
+        let skipped = self.kernel("array_subscript", vec![lengths, Value::constant(1_i64)])?;
+        self.kernel("substr", vec![whole, skipped.with(Operator::Plus, Value::constant(1))])
+    }
+
+    /// Exact numbers have an exact variance, from their count, their sum and the sum of their squares.
+    fn deviation(
+        &mut self,
+        sink: &mut Sink,
+        special: Special,
+        value: Value,
+        of: &Type,
+        clauses: &Clauses,
+    ) -> Result<Value> {
+        let (name, is_sample, is_root) = match special {
+            Special::VarPop => ("var_pop", false, false),
+            Special::VarSamp => ("var_samp", true, false),
+            Special::StddevPop => ("stddev_pop", false, true),
+            _ => ("stddev_samp", true, true),
+        };
+        if of.is_float() {
+            return self.emit(sink, name, vec![value], clauses);
+        }
+        if clauses.is_distinct || value.expr.is_volatile() {
+            let values = self.gather(sink, value, clauses.clone())?;
+            return self
+                .kernel("numeric_deviation", vec![values, Value::constant(is_sample), Value::constant(is_root)]);
+        }
+        let number = self.cast_number(value.clone(), Typed::plain(&Type::Numeric))?;
+        let square = self.arithmetic(Operator::Multiply, number.clone(), number.clone(), &Type::Numeric)?;
+        let mut parts = vec![self.emit(sink, "count", vec![value], clauses)?];
+        for summed in [number, square] {
+            parts.push(self.emit(sink, "sum", vec![summed], clauses)?);
+        }
+        parts.extend([is_sample, is_root].map(Value::constant));
+        self.kernel("numeric_deviation", parts)
+    }
+
+    /// Adds a call of one of DataFusion's aggregates, and returns the column of its result.
+    pub(super) fn emit(&mut self, sink: &mut Sink, name: &str, values: Vec<Value>, clauses: &Clauses) -> Result<Value> {
+        let mut function = self.find_aggregate(name)?;
+        let first = values.first().map(|value| value.expr.clone());
+        let values = self.fitted(function.as_ref(), values)?;
+        let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
+        let data_type = function.return_field(&fields)?.data_type().clone();
+        if let Some(over) = &clauses.over {
+            if !over.frame.is_ever_expanding() {
+                function = over_moving_frame(&function);
+            }
+            return Ok(self.add_window(
+                sink,
+                WindowFunctionDefinition::AggregateUDF(function),
+                values,
+                data_type,
+                clauses,
+            ));
+        }
+        let mut order = clauses.order.clone();
+        if clauses.is_distinct || function.supports_within_group_clause() {
+            // Such a sort key must be the argument, also after its cast.
+            order
+                .iter_mut()
+                .filter(|sort| Some(&sort.expr) == first.as_ref())
+                .for_each(|sort| sort.expr = values[0].expr.clone());
+        }
+        let (arguments, filter) =
+            (values.into_iter().map(|value| value.expr).collect(), clauses.filter.clone().map(Box::new));
+        let nulls = clauses.ignores_nulls.then_some(NullTreatment::IgnoreNulls);
+        let call =
+            AggregateFunction::new_udf(Arc::clone(&function), arguments, clauses.is_distinct, filter, order, nulls);
+        Ok(self.add_call(&mut sink.calls, name, Value::new(Expr::AggregateFunction(call), data_type)))
+    }
+
+    /// Adds an aggregate or a key to an operator. Some rules of DataFusion skip an aggregate with an alias, so an
+    /// expression keeps the name that DataFusion derives, unless another column has that.
+    pub(super) fn add_call(&mut self, items: &mut Vec<Expr>, label: &str, value: Value) -> Value {
+        let column = match &value.expr {
+            Expr::Column(column) => column.clone(),
+            other => Column::new_unqualified(other.schema_name().to_string()),
+        };
+        if items.contains(&value.expr) && !value.expr.is_volatile() {
+            return Value::new(Expr::Column(column), value.data_type);
+        }
+        let is_free = !self.columns.contains_key(&column) && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
+        let (item, column) = match is_free || matches!(value.expr, Expr::Column(_)) {
+            true => (value.expr, self.column(column, value.data_type)),
+            false => self.named(label, value),
+        };
+        items.push(item);
+        column
+    }
+
+    pub(super) fn add_window(
+        &mut self,
+        sink: &mut Sink,
+        fun: WindowFunctionDefinition,
+        values: Vec<Value>,
+        data_type: DataType,
+        clauses: &Clauses,
+    ) -> Value {
+        let label = fun.name().to_owned();
+        let (partition_by, order_by, window_frame) = match clauses.over.clone() {
+            Some(over) => (over.partition, over.order, over.frame),
+            None => (Vec::new(), Vec::new(), WindowFrame::new(None)),
+        };
+        let params = WindowFunctionParams {
+            args: values.into_iter().map(|value| value.expr).collect(),
+            partition_by,
+            order_by,
+            window_frame,
+            filter: clauses.filter.clone().map(Box::new),
+            null_treatment: clauses.ignores_nulls.then_some(NullTreatment::IgnoreNulls),
+            distinct: clauses.is_distinct,
+        };
+        let (item, column) = self.named(&label, Value::new(Expr::from(WindowFunction { fun, params }), data_type));
+        sink.calls.push(item);
+        column
+    }
+}

@@ -1,0 +1,296 @@
+//! Calls of functions and operators. That of a function that returns a set gives the set as arrays.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::expr::Like;
+use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
+use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_binder::registry::{Handle, Implementation, Kind, Pattern, Special};
+use meridian_planner_binder::tree::Call;
+use meridian_planner_binder::types::{Field, Type};
+use meridian_planner_syntax::calls::hidden_name;
+
+use super::keys::operator_of;
+use super::numbers::merged;
+use super::texts::padded;
+use super::value::Typed;
+use super::{Frame, Lowering, Result, Value, lost};
+
+/// The OIDs of the types `record`, `record[]` and `unknown`.
+const RECORD: u32 = 2249;
+const RECORDS: u32 = 2287;
+const UNKNOWN: u32 = 705;
+
+impl Lowering<'_> {
+    pub(super) fn call(&mut self, call: &Call, result: &Type) -> Result<Value> {
+        let values = self.values(&call.arguments)?;
+        self.apply(call, values, result)?.pop().ok_or_else(|| lost("a result"))
+    }
+
+    /// The result for these values of a call's arguments. A set of rows may have one array for each column.
+    pub(super) fn apply(&mut self, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Vec<Value>> {
+        let function = &call.function;
+        let whole = if function.returns_set { result.clone().array() } else { result.clone() };
+        self.align_polymorphic(call, &mut values)?;
+        let value = match &function.implementation {
+            Implementation::Compare(comparison) => {
+                let [left, right] = pair(values)?;
+                self.compare(operator_of(*comparison), left, right, &call.arguments[0].of)?
+            }
+            Implementation::Kernel(names) if names.contains(',') => {
+                return names.split(',').map(|name| self.kernel(name, values.clone())).collect();
+            }
+            Implementation::Kernel(name) if function.kind == Kind::Procedure => {
+                self.kernel(&hidden_name(name), values)?
+            }
+            // The scale of a numeric result may follow from a constant.
+            Implementation::Kernel(name) if *result == Type::Numeric => {
+                let values = values.into_iter().map(|value| self.folded(value)).collect();
+                self.kernel(name, values)?
+            }
+            Implementation::Kernel(name) => self.kernel(name, values)?,
+            Implementation::Zoned(name) => {
+                values.extend(self.statement.environment.zone().map(Value::constant));
+                self.kernel(name, values)?
+            }
+            Implementation::Textual(name) => {
+                let (text, texts) = (self.kernel(name, values)?, Type::Text.array());
+                self.cast(
+                    text,
+                    if function.returns_set { Typed::plain(&texts) } else { Typed::TEXT },
+                    Typed::plain(&whole),
+                )?
+            }
+            Implementation::Sql(..) => {
+                let body = call.body.as_ref().ok_or_else(|| lost("a definition"))?;
+                let frame = Frame { relations: [(0, values)].into(), ..Frame::default() };
+                return self.in_frame(frame, |lowering| lowering.values(&body.targets));
+            }
+            Implementation::Special(Special::Numbered) => {
+                let places = self.kernel("array_places", values.clone())?;
+                values.push(self.represent(places, &Type::Int4.array().arrow(None))?);
+                return Ok(values);
+            }
+            Implementation::Special(special) => self.special(*special, call, values, result)?,
+            Implementation::Routine(routine) => self.routine(routine, call, values, &whole)?,
+            Implementation::Query(_) => return Err(lost("a query")),
+        };
+        Ok(vec![self.conform(value, &whole)?])
+    }
+
+    /// Holds all numerics alike that a kernel takes for values of one type.
+    pub(super) fn align_polymorphic(&mut self, call: &Call, values: &mut [Value]) -> Result<()> {
+        let depth = |at: usize| match call.function.parameters[call.places[at]].of {
+            Pattern::Element | Pattern::Compatible => Some(false),
+            Pattern::Array | Pattern::CompatibleArray => Some(true),
+            _ => None,
+        };
+        let places: Vec<(usize, bool)> = (0..values.len()).filter_map(|at| Some((at, depth(at)?))).collect();
+        let held = |(at, is_array): &(usize, bool)| {
+            if *is_array { values[*at].element() } else { &values[*at].data_type }.clone()
+        };
+        let Some(common) = places.iter().map(held).reduce(|one, other| merged(&one, &other)) else { return Ok(()) };
+        if matches!(call.function.implementation, Implementation::Compare(_)) || !has_numerics(&common) {
+            return Ok(());
+        }
+        for (at, is_array) in places {
+            let wanted = if is_array { DataType::new_list(common.clone(), true) } else { common.clone() };
+            values[at] = self.represent(values[at].clone(), &wanted)?;
+        }
+        Ok(())
+    }
+
+    /// Routines hold enums and OIDs as their texts.
+    fn routine(&mut self, routine: &Handle, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
+        let held = |(value, argument): (Value, &meridian_planner_binder::tree::Expr)| {
+            let of = held_by_routines(&argument.of);
+            let value = self.cast(value, argument.into(), Typed::plain(&of))?;
+            self.represent(value, &of.arrow(None))
+        };
+        let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
+        let kernel = self.catalog().routine(routine, &call.places, self.statement.environment)?;
+        let value = self.invoke(&kernel, values)?;
+        self.cast(value, Typed::plain(&held_by_routines(result)), Typed::plain(result))
+    }
+
+    fn special(&mut self, special: Special, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Value> {
+        let typed = |at: usize| Typed::from(&call.arguments[at]);
+        if let Some(op) = binary_operator(special) {
+            let [left, right] = pair(values)?;
+            return match special {
+                Special::Add | Special::Subtract | Special::Multiply | Special::Divide | Special::Modulo => {
+                    self.arithmetic(op, left, right, result)
+                }
+                _ if *result == Type::Bool => Ok(matched(op, padded(left, typed(0)), right)),
+                _ => {
+                    let right = right.arrow_cast(&left.data_type);
+                    Ok(left.with(op, right))
+                }
+            };
+        }
+        match special {
+            Special::Identity | Special::Locf | Special::Interpolate => Ok(values.remove(0)),
+            Special::Negate => self.negate(values.remove(0)),
+            Special::Absolute if values[0].data_type == UNLIMITED => self.kernel("numeric_absolute", values),
+            Special::Absolute => self.kernel("abs", values),
+            Special::Padded => self.kernel(&call.function.name, vec![padded(values.remove(0), typed(0))]),
+            Special::WithTexts => {
+                let texts = values.into_iter().enumerate().map(|(at, value)| self.output(value, typed(at)));
+                let texts = texts.collect::<Result<_>>()?;
+                self.kernel(&call.function.name, texts)
+            }
+            Special::JoinArray => {
+                let texts = self.outputs(values.remove(0), typed(0))?;
+                values.insert(0, self.flattened(texts)?);
+                self.kernel("array_to_string", values)
+            }
+            Special::Flatten => self.flattened(values.remove(0)),
+            Special::TypeOf => Ok(Value::constant(oid_of(typed(0).of))),
+            Special::DatePart | Special::Extract => {
+                let [unit, time] = pair(values)?;
+                self.part_of_time(self.folded(unit), time, typed(1).of, special == Special::Extract)
+            }
+            Special::ToJson => self.json_of(values.remove(0), typed(0)),
+            Special::JsonArray | Special::JsonObject => {
+                self.build_json(values, &call.arguments, special == Special::JsonObject)
+            }
+            Special::RecordOfJson => {
+                let json = values.pop().ok_or_else(|| lost("an argument"))?;
+                self.record_of_json(json, values.first(), result)
+            }
+            Special::RecordsOfJson => {
+                let json = values.split_off(values.len() - 1);
+                let objects = self.kernel("json_elements", json)?;
+                self.each(objects, |lowering, object| lowering.record_of_json(object, values.first(), result))
+            }
+            Special::Series => self.series(values, result),
+            Special::GapFill => {
+                values.truncate(bucket_arguments(call));
+                self.kernel("time_bucket", values)
+            }
+            _ => Err(lost(&call.function.name)),
+        }
+    }
+
+    /// The elements of an array of any dimensions, in one.
+    pub(super) fn flattened(&mut self, mut array: Value) -> Result<Value> {
+        while matches!(array.element(), DataType::List(_)) {
+            array = self.kernel("flatten", vec![array])?;
+        }
+        Ok(array)
+    }
+
+    /// The fields of a point in time are those of its local time, except for the epoch and the zone's offset.
+    fn part_of_time(&mut self, unit: Value, time: Value, of: &Type, is_numeric: bool) -> Result<Value> {
+        let name = unit.literal().and_then(ScalarValue::try_as_str).flatten().map(str::to_ascii_lowercase);
+        let kernel = if is_numeric && name.is_some() { "extract" } else { "date_part" };
+        let offset = match name.as_deref() {
+            _ if *of != Type::Timestamptz => None,
+            Some("timezone") => Some((1, i64::MAX)),
+            Some("timezone_hour") => Some((3600, i64::MAX)),
+            Some("timezone_minute") => Some((60, 60)),
+            _ => None,
+        };
+        if let Some((seconds, modulus)) = offset {
+            return self.once(time, |lowering, time| {
+                let local = lowering.in_zone(time.clone())?.arrow_cast(&DataType::Int64);
+                let east_us = local.with(Operator::Minus, time.arrow_cast(&DataType::Int64));
+                let units = east_us.with(Operator::Divide, Value::constant(seconds * 1_000_000_i64));
+                Ok(units.with(Operator::Modulo, Value::constant(modulus)))
+            });
+        }
+        if *of != Type::Timestamptz || self.statement.environment.zone().is_none() || name.as_deref() == Some("epoch") {
+            return self.kernel(kernel, vec![unit, time]);
+        }
+        self.once(time, |lowering, time| {
+            let local = lowering.in_zone(time.clone())?;
+            let field = lowering.kernel(kernel, vec![unit.clone(), local])?;
+            if name.is_some() {
+                return Ok(field);
+            }
+            let is_epoch = lowering.kernel("lower", vec![unit.clone()])?.expr.eq(lit("epoch"));
+            Ok(lowering.kernel(kernel, vec![unit, time])?.when(is_epoch, Some(field)))
+        })
+    }
+}
+
+pub(super) fn pair(values: Vec<Value>) -> Result<[Value; 2]> {
+    values.try_into().map_err(|_| lost("an operand"))
+}
+
+fn binary_operator(special: Special) -> Option<Operator> {
+    Some(match special {
+        Special::Add => Operator::Plus,
+        Special::Subtract => Operator::Minus,
+        Special::Multiply => Operator::Multiply,
+        Special::Divide => Operator::Divide,
+        Special::Modulo => Operator::Modulo,
+        Special::BitAnd => Operator::BitwiseAnd,
+        Special::BitOr => Operator::BitwiseOr,
+        Special::BitXor => Operator::BitwiseXor,
+        Special::ShiftLeft => Operator::BitwiseShiftLeft,
+        Special::ShiftRight => Operator::BitwiseShiftRight,
+        Special::ConcatBytes => Operator::StringConcat,
+        Special::Like => Operator::LikeMatch,
+        Special::NotLike => Operator::NotLikeMatch,
+        Special::ILike => Operator::ILikeMatch,
+        Special::NotILike => Operator::NotILikeMatch,
+        Special::Match => Operator::RegexMatch,
+        Special::NotMatch => Operator::RegexNotMatch,
+        Special::IMatch => Operator::RegexIMatch,
+        Special::NotIMatch => Operator::RegexNotIMatch,
+        _ => return None,
+    })
+}
+
+fn matched(op: Operator, text: Value, pattern: Value) -> Value {
+    use Operator::{ILikeMatch, LikeMatch, NotILikeMatch, NotLikeMatch};
+    if !matches!(op, LikeMatch | NotLikeMatch | ILikeMatch | NotILikeMatch) {
+        return Value::flag(binary_expr(text.expr, op, pattern.expr));
+    }
+    let (negated, ignores_case) =
+        (matches!(op, NotLikeMatch | NotILikeMatch), matches!(op, ILikeMatch | NotILikeMatch));
+    Value::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, ignores_case)))
+}
+
+fn has_numerics(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => has_numerics(item.data_type()),
+        DataType::Struct(fields) => fields.iter().any(|field| has_numerics(field.data_type())),
+        other => matches!(*other, DataType::Decimal128(..) | UNLIMITED),
+    }
+}
+
+fn held_by_routines(of: &Type) -> Type {
+    match of {
+        Type::Catalog(CatalogType::Void) => of.clone(),
+        Type::Catalog(_) | Type::Enum(_) => Type::Text,
+        Type::Array(element) => held_by_routines(element).array(),
+        Type::Record(record) => Type::record(
+            record.fields.iter().map(|field| Field { of: held_by_routines(&field.of), ..field.clone() }).collect(),
+        ),
+        other => other.clone(),
+    }
+}
+
+fn oid_of(of: &Type) -> u32 {
+    /// The OID of `name[]`.
+    const NAMES: u32 = 1003;
+    match (of, of.catalog_type()) {
+        (_, Some(of)) => of.oid(),
+        (Type::Unknown, _) => UNKNOWN,
+        (Type::Enum(of), _) => of.oid,
+        (Type::Record(_), _) => RECORD,
+        (Type::Char, _) => meridian_proto::SqlType::Char(1).oid(),
+        (array, _) if matches!(array.innermost(), Type::Record(_)) => RECORDS,
+        (array, _) if *array.innermost() == meridian_planner_binder::types::NAME => NAMES,
+        (array, _) if array.element().is_some() => array.innermost().clone().array().sql_type(None).oid(),
+        (other, _) => other.sql_type(None).oid(),
+    }
+}
+
+/// The number of arguments of `time_bucket_gapfill` before its bounds.
+pub(super) fn bucket_arguments(call: &Call) -> usize {
+    2 + usize::from(call.function.parameters[2].of == Pattern::Zone)
+}

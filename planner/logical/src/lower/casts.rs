@@ -1,0 +1,132 @@
+//! Casts with PostgreSQL's results and errors.
+
+use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::Operator;
+use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_binder::types::{Category, Type, Typmod};
+use meridian_proto::types::UTC;
+
+use super::texts::limited;
+use super::value::Typed;
+use super::{Lowering, Result, Value};
+
+impl Lowering<'_> {
+    pub(super) fn cast(&mut self, value: Value, from: Typed<'_>, to: Typed<'_>) -> Result<Value> {
+        use Type::{Bool, Char, Date, Interval, Jsonb, Numeric, Record, Time, Timestamp, Timestamptz, Unknown};
+        let is_number = |of: &Type| of.category() == Category::Number && !of.is_oid();
+        if value.is_null() {
+            return Value::null(&to.arrow());
+        }
+        if from.of == to.of && (from.typmod == to.typmod || to.typmod.is_none()) {
+            return Ok(value);
+        }
+        let converted = match (from.of, to.of) {
+            (from, _) if is_number(from) && is_number(to.of) => return self.cast_number(value, to),
+            (Record(from), Record(to)) => return self.cast_record(value, from, to),
+            _ if from.element().is_some() && to.element().is_some() => return self.cast_array(value, from, to),
+            (same, other) if same == other => value,
+            // A char(n) loses its padding. A boolean is spelled out, unlike in its text form.
+            (Bool | Char, other) if other.is_string() => return self.input(value.arrow_cast(&DataType::Utf8), to),
+            (_, other) if other.is_string() => {
+                let text = self.output(value, from)?;
+                return self.input(text, to);
+            }
+            (Jsonb, number) if is_number(number) => {
+                let number = self.input(value, Typed::plain(&Numeric))?;
+                return self.cast_number(number, to);
+            }
+            (other, _) if *other == Unknown || value.data_type == DataType::Utf8 => return self.input(value, to),
+            (Timestamptz, Timestamp | Date | Time) => {
+                let local = self.in_zone(value)?;
+                return self.cast(local, Typed::plain(&Timestamp), to);
+            }
+            (Timestamp, Timestamptz) => self.in_zone(value)?,
+            (Timestamp, Date) => self.kernel("timestamp_to_date", vec![value])?,
+            (Date, Timestamp | Timestamptz) => {
+                let midnight = self.kernel("date_to_timestamp", vec![value])?;
+                return self.cast(midnight, Typed::plain(&Timestamp), to);
+            }
+            (Time, Interval) => {
+                let length = value.arrow_cast(&DataType::Int64).arrow_cast(&DataType::Duration(TimeUnit::Microsecond));
+                length.arrow_cast(&to.arrow())
+            }
+            (Interval, Time) => Value::constant(ScalarValue::Time64Microsecond(Some(0))).with(Operator::Plus, value),
+            // An integer and an OID have the same 32 bits.
+            (Type::Int2 | Type::Int4, oid) if oid.is_oid() => {
+                let bits = Value::constant(i64::from(u32::MAX));
+                self.folded(value.arrow_cast(&DataType::Int64).with(Operator::BitwiseAnd, bits)).arrow_cast(&to.arrow())
+            }
+            (_, Numeric) => return self.cast_number(value.arrow_cast(&DataType::Int64), to),
+            _ => value.arrow_cast(&to.arrow()),
+        };
+        Ok(limited(converted, to))
+    }
+
+    /// Converts between a point in time and the session's local time.
+    pub(super) fn in_zone(&mut self, time: Value) -> Result<Value> {
+        let zone = self.statement.environment.zone().unwrap_or_else(|| UTC.to_owned());
+        self.kernel("timezone", vec![Value::constant(zone), time])
+    }
+
+    fn cast_array(&mut self, array: Value, from: Typed<'_>, to: Typed<'_>) -> Result<Value> {
+        let (Some(from), Some(element)) = (from.element(), to.element()) else { return Ok(array) };
+        // An array keeps its dimensions, whatever the cast's type says.
+        let element = if from.element().is_some() && element.element().is_none() { to } else { element };
+        if from.of.is_integer() && (element.of.is_integer() || *element.of == Type::Float8) {
+            return Ok(array.arrow_cast(&DataType::new_list(element.arrow(), true)));
+        }
+        let cast = self.each(array, |lowering, value| lowering.cast(value, from, element))?;
+        Ok(self.folded(cast))
+    }
+
+    /// Holds a value as another Arrow type.
+    pub(super) fn represent(&mut self, value: Value, to: &DataType) -> Result<Value> {
+        let is_exact = |of: &DataType| of.is_integer() || matches!(*of, DataType::Decimal128(..) | UNLIMITED);
+        match (&value.data_type, to) {
+            (from, _) if from == to => Ok(value),
+            _ if value.is_null() => Value::null(to),
+            (from, &UNLIMITED) if is_exact(from) => self.kernel("numeric_value", vec![value]),
+            (DataType::List(from), DataType::List(item)) if from.data_type() != item.data_type() => {
+                let array = self.each(value, |lowering, element| lowering.represent(element, item.data_type()))?;
+                Ok(self.folded(array.arrow_cast(to)))
+            }
+            (DataType::Struct(_), DataType::Struct(wanted)) => self.with_fields(value, |lowering, is_there, fields| {
+                let held =
+                    |(value, field): (Value, &arrow::datatypes::FieldRef)| lowering.represent(value, field.data_type());
+                let fields = fields.into_iter().zip(wanted).map(held).collect::<Result<_>>()?;
+                lowering.row(is_there, fields)
+            }),
+            (from, _) if from.is_integer() && is_exact(to) => Ok(value.arrow_cast(to)),
+            (from, _) => {
+                let typmod =
+                    if let DataType::Decimal128(all, scale) = to { Some(Typmod::Digits(*all, *scale)) } else { None };
+                let (of, wanted) = (Type::of_arrow(from), Type::of_arrow(to));
+                if of.arrow(None) != *from && !matches!(from, DataType::Decimal128(..)) {
+                    return Ok(value.arrow_cast(to));
+                }
+                Ok(self.cast(value, Typed::plain(&of), Typed { of: &wanted, typmod })?.arrow_cast(to))
+            }
+        }
+    }
+
+    /// Holds a kernel's result as values of its SQL type are held.
+    pub(super) fn conform(&mut self, value: Value, of: &Type) -> Result<Value> {
+        let wanted = held_like(of, &value.data_type);
+        self.represent(value, &wanted)
+    }
+}
+
+/// The Arrow type for a SQL type that is nearest to `found`.
+fn held_like(of: &Type, found: &DataType) -> DataType {
+    match (of, found) {
+        (Type::Numeric, DataType::Decimal128(..)) | (Type::Unknown | Type::Foreign(_), _) => found.clone(),
+        (Type::Numeric, integer) if integer.is_integer() => DataType::Decimal128(20, 0),
+        (Type::Array(element), DataType::List(item)) => DataType::new_list(held_like(element, item.data_type()), true),
+        (Type::Record(record), DataType::Struct(fields)) => {
+            let held = record.fields.iter().zip(fields).map(|(field, found)| held_like(&field.of, found.data_type()));
+            meridian_planner_binder::types::record_of(held)
+        }
+        _ => of.arrow(None),
+    }
+}

@@ -1,0 +1,150 @@
+//! Sends each form of expression to the module that lowers it.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::expr::TryCast;
+use datafusion::logical_expr::{Expr, Operator, lit};
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_binder::deeper;
+use meridian_planner_binder::tree::{self, Node, Test};
+use meridian_planner_binder::types::Type;
+
+use super::calls::pair;
+use super::value::{Typed, joined};
+use super::{Lowering, Result, Value};
+
+impl Lowering<'_> {
+    pub(super) fn values<'e>(&mut self, exprs: impl IntoIterator<Item = &'e tree::Expr>) -> Result<Vec<Value>> {
+        exprs.into_iter().map(|expr| self.value(expr)).collect()
+    }
+
+    pub(super) fn value(&mut self, expr: &tree::Expr) -> Result<Value> {
+        checkpoint();
+        if let Some(at) = self.frame().computed.iter().position(|(known, _)| known == expr) {
+            return self.seen(0, |frame| Some(&frame.computed[at].1));
+        }
+        match &expr.node {
+            Node::Column(column) => {
+                self.seen(column.up, |frame| frame.relations.get(&column.relation)?.get(column.position))
+            }
+            Node::Aggregate { up, index } => self.seen(*up, |frame| frame.aggregates.get(*index)),
+            Node::Window(index) => self.seen(0, |frame| frame.windows.get(*index)),
+            Node::Set(index) => self.seen(0, |frame| frame.sets.get(index)),
+            Node::Constant(value) => Ok(Value::constant(value.clone())),
+            Node::Literal(text) => Ok(Value::constant(ScalarValue::Utf8(text.clone()))),
+            Node::Parameter(index) => match self.statement.generic {
+                Some(generic) => generic.placeholder(*index, &expr.of).map(|(expr, of)| Value::new(expr, of)),
+                None => Value::null(&expr.of.arrow(None)),
+            },
+            _ => deeper(|| self.computed(expr)),
+        }
+    }
+
+    fn computed(&mut self, expr: &tree::Expr) -> Result<Value> {
+        match &expr.node {
+            Node::Call(call) => self.call(call, &expr.of),
+            Node::Cast(value, _) => {
+                let lowered = self.value(value)?;
+                self.cast(lowered, value.as_ref().into(), expr.into())
+            }
+            Node::TryCast(value) => {
+                let data_type = Typed::from(expr).arrow();
+                Ok(Value::new(
+                    Expr::TryCast(TryCast::new(Box::new(self.value(value)?.expr), data_type.clone())),
+                    data_type,
+                ))
+            }
+            Node::And(terms) | Node::Or(terms) => {
+                let op = if matches!(expr.node, Node::And(_)) { Operator::And } else { Operator::Or };
+                Ok(Value::flag(joined(self.values(terms)?.into_iter().map(|term| term.expr).collect(), op)))
+            }
+            Node::Not(value) => self.negation(value),
+            Node::Test(value, test) => self.test(value, *test),
+            Node::IsDistinct(sides) => self.is_distinct(sides, Operator::IsDistinctFrom),
+            Node::In(all) => self.values(all).and_then(|values| self.is_among(values, &all[0].of, false)),
+            Node::Quantified { call, is_all } => self.quantified(call, *is_all),
+            Node::Case(case) => self.case(case),
+            Node::Choice(choice, arguments) => self.choice(*choice, arguments, &expr.of),
+            Node::Array(elements) => self.array(elements, expr.into()),
+            Node::Row { fields, marker } => {
+                let is_there = marker.as_ref().map(|marker| self.value(marker)).transpose()?;
+                let fields = self.values(fields)?;
+                self.row(is_there.map_or_else(|| lit(true), |marker| marker.expr.is_not_null()), fields)
+            }
+            Node::Field(record, position) => self.value(record).and_then(|record| self.field(record, *position)),
+            Node::Subscript(parts) => self.subscript(parts.as_slice()),
+            Node::Slice(parts) => self.subscript(parts.as_slice()),
+            Node::Subquery(sublink, query) => self.sublink(sublink, query),
+            Node::Grouping(keys) => self.grouping(keys),
+            _ => self.value(expr),
+        }
+    }
+
+    /// DataFusion has forms of their own for some negations, which its rules know better than a NOT.
+    fn negation(&mut self, value: &tree::Expr) -> Result<Value> {
+        let is_computed = self.frame().computed.iter().any(|(known, _)| known == value);
+        Ok(match &value.node {
+            Node::In(all) if !is_computed => {
+                self.values(all).and_then(|values| self.is_among(values, &all[0].of, true))?
+            }
+            Node::IsDistinct(sides) if !is_computed => self.is_distinct(sides, Operator::IsNotDistinctFrom)?,
+            _ => Value::flag(match self.value(value)?.expr {
+                Expr::Exists(mut exists) => {
+                    exists.negated = !exists.negated;
+                    Expr::Exists(exists)
+                }
+                other => !other,
+            }),
+        })
+    }
+
+    fn is_distinct(&mut self, sides: &[tree::Expr; 2], op: Operator) -> Result<Value> {
+        let [left, right] = pair(self.values(sides)?)?;
+        self.compare(op, left, right, &sides[0].of)
+    }
+
+    fn test(&mut self, tested: &tree::Expr, test: Test) -> Result<Value> {
+        let value = self.value(tested)?;
+        if matches!(tested.of, Type::Record(_)) {
+            return self.test_record(value, test == Test::Null);
+        }
+        Ok(Value::flag(match test {
+            Test::Null => value.expr.is_null(),
+            Test::NotNull => value.expr.is_not_null(),
+            Test::True => value.expr.is_true(),
+            Test::NotTrue => value.expr.is_not_true(),
+            Test::False => value.expr.is_false(),
+            Test::NotFalse => value.expr.is_not_false(),
+        }))
+    }
+
+    fn array(&mut self, elements: &[tree::Expr], of: Typed<'_>) -> Result<Value> {
+        let values = self.values(elements)?;
+        let values = self.align(values)?;
+        let element = values
+            .first()
+            .map_or_else(|| of.element().map_or(DataType::Null, Typed::arrow), |first| first.data_type.clone());
+        match values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<_>>>() {
+            Some(constants) => {
+                Ok(Value::constant(ScalarValue::List(ScalarValue::new_list(&constants, &element, true))))
+            }
+            None => self.kernel("make_array", values),
+        }
+    }
+
+    /// A subscript or a slice. The vectors and names of the catalogs count from 0.
+    fn subscript(&mut self, parts: &[tree::Expr]) -> Result<Value> {
+        let mut values = self.values(parts)?;
+        if let Type::Catalog(_) = parts[0].of {
+            for place in &mut values[1..] {
+                *place = place.clone().with(Operator::Plus, Value::constant(1));
+            }
+        }
+        match &parts[0].of {
+            Type::Jsonb => self.kernel("json_get", values),
+            Type::Catalog(CatalogType::Name) => self.kernel("substring", [values, vec![Value::constant(1)]].concat()),
+            _ => self.kernel(if parts.len() == 2 { "array_subscript" } else { "array_range" }, values),
+        }
+    }
+}

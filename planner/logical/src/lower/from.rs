@@ -1,0 +1,187 @@
+//! The relations and joins of FROM.
+
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use datafusion::common::NullEquality;
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::utils::split_conjunction_owned;
+use datafusion::logical_expr::{
+    Expr, Join, JoinConstraint, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, SubqueryAlias, lit,
+};
+use meridian_planner_binder::deeper;
+use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Relation, Source, Table};
+use meridian_planner_binder::types::Field;
+use meridian_planner_syntax::name::Name;
+
+use super::sets::reading;
+use super::subqueries::subquery;
+use super::value::joined;
+use super::{Lowering, Result, Rows, Value, filtered, lost, one_row};
+use crate::expansion::check_relations;
+
+impl Lowering<'_> {
+    /// `conditions` hold for all rows that the query keeps. Functions with effects run only for rows that pass them.
+    pub(super) fn from<'q>(
+        &mut self,
+        query: &'q Query,
+        from: &'q From,
+        conditions: &[&'q tree::Expr],
+    ) -> Result<LogicalPlan> {
+        match from {
+            From::Relation(index) => self.relation(*index, &query.relations[*index], conditions),
+            From::Join(join) => deeper(|| self.join(query, join, conditions)),
+        }
+    }
+
+    fn join<'q>(
+        &mut self,
+        query: &'q Query,
+        join: &'q tree::Join,
+        conditions: &[&'q tree::Expr],
+    ) -> Result<LogicalPlan> {
+        let mut conditions =
+            if matches!(join.kind, JoinKind::Inner | JoinKind::Left) { conditions.to_vec() } else { Vec::new() };
+        conditions.extend(join.condition.iter().filter(|_| join.kind == JoinKind::Inner).flat_map(tree::Expr::terms));
+        let mut left = self.from(query, &join.left, &conditions)?;
+        if join.right.relations().iter().any(|index| has_effects(&query.relations[*index])) {
+            left = self.passing(left, &conditions, &join.left.relations())?;
+        }
+        let mut right = self.from(query, &join.right, if join.kind == JoinKind::Inner { &conditions } else { &[] })?;
+        let is_left =
+            |outer: &Expr| matches!(outer, Expr::OuterReferenceColumn(_, column) if left.schema().has_column(column));
+        if !matches!(right, LogicalPlan::TableScan(_)) && right.all_out_ref_exprs().iter().any(is_left) {
+            self.has_subqueries = true;
+            right = lateral(right)?;
+        }
+        let filter = join.condition.as_ref().map(|condition| self.value(condition)).transpose()?.map(|of| of.expr);
+        let kind = match &join.kind {
+            JoinKind::Inner => JoinType::Inner,
+            JoinKind::Left => JoinType::Left,
+            JoinKind::Right => JoinType::Right,
+            JoinKind::Full => JoinType::Full,
+            JoinKind::LeftSemi => JoinType::LeftSemi,
+            JoinKind::LeftAnti => JoinType::LeftAnti,
+            JoinKind::RightSemi => JoinType::RightSemi,
+            JoinKind::RightAnti => JoinType::RightAnti,
+            JoinKind::AsOf(nearest) => {
+                let on = filter.map(|filter| joined(split_conjunction_owned(filter), Operator::And));
+                return Ok(LogicalPlanBuilder::from(left)
+                    .asof_join_on(right, on, self.value(nearest)?.expr)?
+                    .build()?);
+            }
+        };
+        let (left, right, nulls) = (Arc::new(left), Arc::new(right), NullEquality::NullEqualsNothing);
+        let filter = filter.or((kind != JoinType::Inner).then(|| lit(true)));
+        Ok(LogicalPlan::Join(Join::try_new(left, right, Vec::new(), filter, kind, JoinConstraint::On, nulls, false)?))
+    }
+
+    /// Filters by the conditions that read only these relations, and that may be checked twice.
+    fn passing(&mut self, plan: LogicalPlan, conditions: &[&tree::Expr], relations: &[usize]) -> Result<LogicalPlan> {
+        let mut is_other = |part: &tree::Expr, depth: usize| matches!(part.node, Node::Column(column) if column.up == depth && !relations.contains(&column.relation));
+        let own = conditions.iter().filter(|term| term.volatility() < Volatility::Volatile && !term.any(&mut is_other));
+        let own: Vec<Expr> = self.values(own.copied().collect::<Vec<_>>())?.into_iter().map(|term| term.expr).collect();
+        if own.is_empty() { Ok(plan) } else { filtered(plan, joined(own, Operator::And)) }
+    }
+
+    fn relation(&mut self, index: usize, relation: &Relation, conditions: &[&tree::Expr]) -> Result<LogicalPlan> {
+        self.relations += 1;
+        check_relations(self.relations)?;
+        let columns = &relation.columns;
+        let rows = match &relation.source {
+            Source::Table { table, is_only, sample } => self.scan(table, &relation.alias, *is_only, sample.as_ref())?,
+            Source::Given => return Err(lost("a row")),
+            source => {
+                let rows = self.apart(|lowering| lowering.rows_of(source, relation, conditions))?;
+                let labels = columns.iter().map(|column| column.name.as_str());
+                let rows = self.project(rows.plan, labels.zip(rows.columns).collect())?;
+                let plan = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(
+                    Arc::new(rows.plan),
+                    self.qualifier(&relation.alias),
+                )?);
+                Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan }
+            }
+        };
+        let Rows { mut plan, mut columns } = rows;
+        if relation.has_marker {
+            let marked = self.extend(plan, "row", vec![Value::constant(true)])?;
+            plan = marked.plan;
+            columns.extend(marked.columns);
+        }
+        self.frame().relations.insert(index, columns);
+        Ok(plan)
+    }
+
+    fn rows_of(&mut self, source: &Source, relation: &Relation, conditions: &[&tree::Expr]) -> Result<Rows> {
+        let columns = &relation.columns;
+        match source {
+            Source::Query(query) => self.derived(query, columns),
+            Source::View { name, query, .. } => self.view(name, query, columns),
+            Source::Cte { up, index } => self.read_cte(*up, *index),
+            Source::WorkTable { up, index } => self.read_work_table(*up, *index),
+            Source::Set(set) => self.set_operation(set, columns),
+            Source::Values(rows) => self.list_of_values(rows, columns),
+            Source::Functions { calls, with_ordinality } if has_effects(relation) => {
+                let input = self.passing(one_row(), conditions, &[])?;
+                let Rows { plan, columns } = self.functions(input, calls, *with_ordinality)?;
+                let read = reading(columns.iter().take(1).map(|column| column.expr.clone()));
+                Ok(Rows { plan: read.into_iter().try_fold(plan, filtered)?, columns })
+            }
+            Source::Functions { calls, with_ordinality } => self.functions(one_row(), calls, *with_ordinality),
+            Source::Table { .. } | Source::Given => Err(lost("a relation")),
+        }
+    }
+
+    fn scan(&mut self, table: &Table, alias: &str, is_only: bool, sample: Option<&tree::Expr>) -> Result<Rows> {
+        let provider = table.handle.downcast_ref::<Arc<dyn TableProvider>>().ok_or_else(|| lost("a table"))?;
+        let mut plan =
+            LogicalPlanBuilder::scan(self.qualifier(alias), provider_as_source(Arc::clone(provider)), None)?.build()?;
+        // The rows of a hypertable belong to its chunks.
+        if is_only && table.is_hypertable {
+            plan = filtered(plan, lit(false))?;
+        }
+        if let Some(percent) = sample {
+            let drawn = self.kernel("random", Vec::new())?.with(Operator::Multiply, Value::constant(100.0));
+            plan = filtered(plan, drawn.expr.lt(self.value(percent)?.expr))?;
+        }
+        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+    }
+
+    fn view(&mut self, name: &Name, query: &Query, columns: &[Field]) -> Result<Rows> {
+        let owner = self.catalog().of_owner(name.schema.as_deref(), &name.name);
+        let outer = self.owners.len();
+        self.owners.extend(owner);
+        let rows = self.derived(query, columns);
+        self.owners.truncate(outer);
+        rows
+    }
+
+    /// The rows of a query in FROM, with the types of `columns`. Its calls with effects run even if nobody reads them.
+    pub(super) fn derived(&mut self, query: &Query, columns: &[Field]) -> Result<Rows> {
+        let Rows { plan, columns: values } = self.apart(|lowering| lowering.query(query))?;
+        let with_effects = values.iter().zip(&query.targets).filter(|(_, target)| {
+            query.volatility == Volatility::Effects && target.volatility() == Volatility::Effects
+        });
+        let plan = reading(with_effects.map(|(value, _)| value.expr.clone())).into_iter().try_fold(plan, filtered)?;
+        let mut converted = Vec::with_capacity(columns.len());
+        for ((value, target), column) in values.into_iter().zip(&query.targets).zip(columns) {
+            let value = if target.is_null() { Value::null(&value.data_type)? } else { value };
+            converted.push((column.name.as_str(), self.cast(value, target.into(), column.into())?));
+        }
+        self.project(plan, converted)
+    }
+}
+
+fn has_effects(relation: &Relation) -> bool {
+    let of_queries = relation.source.queries().into_iter().map(|query| query.volatility);
+    let mut all = relation.source.expressions().into_iter().map(tree::Expr::volatility).chain(of_queries);
+    matches!(relation.source, Source::Functions { .. } | Source::Query(_)) && all.any(|of| of == Volatility::Effects)
+}
+
+/// Marks the right side of a join that names columns of the left one.
+fn lateral(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::SubqueryAlias(alias) = plan else { return Ok(LogicalPlan::Subquery(subquery(plan))) };
+    let inner = LogicalPlan::Subquery(subquery(Arc::unwrap_or_clone(alias.input)));
+    Ok(LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(Arc::new(inner), alias.alias)?))
+}

@@ -1,0 +1,261 @@
+//! Fills the gaps of queries that group by `time_bucket_gapfill`. The aggregate groups by an ordinary `time_bucket`, so
+//! that it runs where it always does. Above it, and above HAVING, an operator adds the missing rows:
+//!
+//! ```text
+//! SELECT time_bucket_gapfill('1 day', t) AS day, k, locf(avg(v)) FROM m WHERE t >= a AND t < b GROUP BY day, k
+//!
+//! Projection: day, k, filled
+//!   GapFill: day, k, avg(v), filled
+//!     Projection: day, k, avg(v), avg(v) AS value
+//!       Aggregate: time_bucket('1 day', t) AS day, k, avg(v)
+//!     Projection: '1 day', a, b
+//! ```
+//!
+//! Values that `locf` and `interpolate` look up outside of the range are columns of one of the two inputs.
+
+use std::sync::Arc;
+
+use datafusion::common::{Column, DFSchema, ScalarValue};
+use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan};
+use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::{Pattern, Special};
+use meridian_planner_binder::tree::{self, Call, Groups, Node, Query};
+use meridian_planner_binder::types::{Category, Type};
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+
+use super::calls::bucket_arguments;
+use super::{Lowering, Result, Value, lost, one_row};
+use crate::gap_filling::bounds::{Bounds, names_columns, without_cast};
+use crate::gap_filling::node::GapFill;
+
+const BOUNDS_HINT: &str = "Specify start and finish as arguments or in the WHERE clause.";
+
+/// A gap filling while its inputs are collected.
+pub(super) struct Gaps {
+    /// The key that is the bucket.
+    key: usize,
+    settings: Vec<Value>,
+    /// The columns that follow those of the aggregate.
+    values: Vec<Value>,
+    filling: Filling,
+}
+
+impl Lowering<'_> {
+    /// Finds the width and the bounds, before the rows of `input` are grouped. `None` if the query fills no gaps.
+    pub(super) fn gaps(&mut self, query: &Query, groups: &Groups, input: &LogicalPlan) -> Result<Option<Gaps>> {
+        let Some((key, call)) = bucket_of(query, groups)? else { return Ok(None) };
+        let (mut values, count) = (self.values(&call.arguments)?, bucket_arguments(call));
+        let mut given = values.split_off(count).into_iter().map(|bound| Some(bound).filter(|bound| !bound.is_null()));
+        let (start, finish, time) = (given.next().flatten(), given.next().flatten(), values.remove(1));
+        let mut settings =
+            ["bucket_width", "timezone"].into_iter().zip(values).map(simple).collect::<Result<Vec<_>>>()?;
+        let found = match without_cast(&time.expr) {
+            _ if start.is_some() && finish.is_some() => Bounds::default(),
+            Expr::Column(column) => Bounds::find(column, input),
+            _ => {
+                let message = "invalid time_bucket_gapfill argument: ts needs to refer to a single column if no start or \
+                               finish is supplied";
+                return Err(refused(message).with_hint(BOUNDS_HINT));
+            }
+        };
+        let starts = self.bounds(("start", start), found.starts, &time, &mut settings)?;
+        let finishes = self.bounds(("finish", finish), found.finishes, &time, &mut settings)?;
+        let (groups, keys, filled) = Default::default();
+        let filling = Filling { columns: 0, time: 0, groups, keys, filled, has_zone: count > 2, starts, finishes };
+        Ok(Some(Gaps { key, settings, values: Vec::new(), filling }))
+    }
+
+    /// Adds the argument to the settings, or else the values that the conditions have.
+    fn bounds(
+        &mut self,
+        (name, argument): (&str, Option<Value>),
+        found: Vec<(Expr, bool)>,
+        time: &Value,
+        settings: &mut Vec<Value>,
+    ) -> Result<Vec<Bound>> {
+        let typed = |(expr, is_after): (Expr, bool)| {
+            Ok((Value::new(expr.clone(), expr.get_type(&DFSchema::empty())?), is_after))
+        };
+        let values = match argument {
+            Some(argument) => vec![(simple((name, argument))?, false)],
+            None => found.into_iter().map(typed).collect::<Result<_>>()?,
+        };
+        if values.is_empty() && !self.statement.is_described {
+            let message = format!("missing time_bucket_gapfill argument: could not infer {name} from WHERE clause");
+            return Err(refused(message).with_hint(BOUNDS_HINT));
+        }
+        let bound = |(value, is_after): (Value, bool)| {
+            settings.push(self.represent(value, &time.data_type)?);
+            Ok(Bound { setting: settings.len() - 1, is_after })
+        };
+        values.into_iter().map(bound).collect()
+    }
+
+    /// `keys` has, for each key of the groups, the column that tells groups apart and the one that shows its value.
+    pub(super) fn fill_gaps(
+        &mut self,
+        rows: LogicalPlan,
+        mut gaps: Gaps,
+        query: &Query,
+        keys: &[[Value; 2]],
+    ) -> Result<LogicalPlan> {
+        if self.statement.generic.is_some() {
+            return Err(SqlError::unsupported("a plan that fills gaps is not kept"));
+        }
+        let schema = Arc::clone(rows.schema());
+        let place = |value: &Value| value.expr.try_as_col().and_then(|column| schema.maybe_index_of_column(column));
+        let place = |value: &Value| place(value).ok_or_else(|| lost("a key"));
+        (gaps.filling.columns, gaps.filling.time) = (schema.fields().len(), place(&keys[gaps.key][0])?);
+        for [key, shown] in keys {
+            let (key, shown) = (place(key)?, place(shown)?);
+            if key != gaps.filling.time && !gaps.filling.keys.contains(&key) {
+                gaps.filling.keys.push(key);
+                gaps.filling.groups.extend([key].into_iter().chain((shown != key).then_some(shown)));
+            }
+        }
+        let (time, mut names, mut filled) =
+            (&query.groups.as_ref().ok_or_else(|| lost("a key"))?.keys[gaps.key].of, Vec::new(), Vec::new());
+        for expr in fills_of(query)? {
+            let data_type = self.note_fill(expr, &mut gaps, time)?;
+            names.push(self.name("filled"));
+            filled.push((expr.clone(), self.column(Column::new_unqualified(&names[names.len() - 1]), data_type)));
+        }
+        self.frame().computed.extend(filled);
+        let rows = self.extend(rows, "value", gaps.values)?.plan;
+        let settings = self.extend(one_row(), "setting", gaps.settings)?.plan;
+        Ok(LogicalPlan::Extension(Extension {
+            node: Arc::new(GapFill::try_new(rows, settings, gaps.filling, &names)?),
+        }))
+    }
+
+    /// Adds the inputs of a call of `locf` or `interpolate`, and returns the type of its result.
+    fn note_fill(&mut self, expr: &tree::Expr, gaps: &mut Gaps, time: &Type) -> Result<arrow::datatypes::DataType> {
+        let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
+        let mut values = self.values(&call.arguments)?;
+        self.align_polymorphic(call, &mut values)?;
+        let (value, data_type) = (gaps.filling.columns + gaps.values.len(), values[0].data_type.clone());
+        gaps.values.push(values[0].clone());
+        let filled = if call.function.special() == Some(Special::Locf) {
+            let null_is_missing = match values.get(2).map(Value::literal) {
+                None => false,
+                Some(Some(ScalarValue::Boolean(flag))) => *flag == Some(true),
+                _ => {
+                    return Err(SqlError::unsupported(
+                        "invalid locf argument: treat_null_as_missing must be a BOOL literal",
+                    ));
+                }
+            };
+            Filled::Last { value, before: gaps.look_up(values.get(1)), null_is_missing }
+        } else {
+            call.arguments[1..]
+                .iter()
+                .filter(|record| !record.is_null())
+                .try_for_each(|record| check_record(&record.of, time, &expr.of))?;
+            Filled::Line { value, before: gaps.look_up(values.get(1)), after: gaps.look_up(values.get(2)) }
+        };
+        gaps.filling.filled.push(filled);
+        Ok(data_type)
+    }
+}
+
+impl Gaps {
+    /// Notes a value from outside of the range; `None` for NULL.
+    fn look_up(&mut self, value: Option<&Value>) -> Option<Lookup> {
+        let value = value.filter(|value| !value.is_null())?.clone();
+        Some(if names_columns(&value.expr) {
+            self.values.push(value);
+            Lookup::Row(self.filling.columns + self.values.len() - 1)
+        } else {
+            self.settings.push(value);
+            Lookup::Setting(self.settings.len() - 1)
+        })
+    }
+}
+
+/// The calls of these functions in an expression, outside of subqueries.
+fn calls_in<'e>(expr: &'e tree::Expr, specials: &[Special], found: &mut Vec<&'e tree::Expr>) {
+    if matches!(&expr.node, Node::Call(call) if call.function.special().is_some_and(|of| specials.contains(&of))) {
+        found.push(expr);
+    }
+    expr.operands().into_iter().for_each(|operand| calls_in(operand, specials, found));
+}
+
+fn calls_among<'e>(exprs: impl IntoIterator<Item = &'e tree::Expr>, specials: &[Special]) -> Vec<&'e tree::Expr> {
+    let mut found = Vec::new();
+    exprs.into_iter().for_each(|expr| calls_in(expr, specials, &mut found));
+    found
+}
+
+/// The key that is a call of `time_bucket_gapfill`.
+fn bucket_of<'q>(query: &'q Query, groups: &'q Groups) -> Result<Option<(usize, &'q Call)>> {
+    let in_keys = calls_among(&groups.keys, &[Special::GapFill]);
+    let selected = calls_among(&query.targets[..query.names.len()], &[Special::GapFill]);
+    if in_keys.is_empty() && selected.is_empty() {
+        return Ok(None);
+    }
+    if in_keys.len() > 1 || selected.len() > 1 {
+        return Err(SqlError::unsupported("multiple time_bucket_gapfill calls not allowed"));
+    }
+    let key = groups.keys.iter().position(|key| in_keys.contains(&key)).filter(|_| groups.sets.len() == 1);
+    match key.map(|key| (key, &groups.keys[key].node)) {
+        Some((key, Node::Call(call))) => Ok(Some((key, call))),
+        _ => Err(refused("no top level time_bucket_gapfill in group by clause")),
+    }
+}
+
+/// The distinct calls of `locf` and `interpolate`.
+fn fills_of(query: &Query) -> Result<Vec<&tree::Expr>> {
+    const FILLS: [Special; 2] = [Special::Locf, Special::Interpolate];
+    let name =
+        |expr: &tree::Expr| if let Node::Call(call) = &expr.node { call.function.name.clone() } else { String::new() };
+    if let Some(fill) = calls_among(query.aggregates.iter().flat_map(tree::Aggregate::expressions), &FILLS).first() {
+        return Err(SqlError::unsupported(format!("aggregate functions must be below {}", name(fill))));
+    }
+    let later = query.targets.iter().chain(&query.sets).chain(&query.qualify);
+    let mut fills = Vec::new();
+    for fill in calls_among(later.chain(query.windows.iter().flat_map(tree::Window::expressions)), &FILLS) {
+        if !calls_among(fill.operands(), &FILLS).is_empty() {
+            return Err(SqlError::unsupported(
+                "multiple interpolate/locf function calls per resultset column not supported",
+            ));
+        }
+        if fill.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Window(_) | Node::Set(_))) {
+            return Err(SqlError::unsupported(format!("window functions must not be below {}", name(fill))));
+        }
+        fills.extend((!fills.contains(&fill)).then_some(fill));
+    }
+    Ok(fills)
+}
+
+/// Refuses a record whose types do not fit. Integers and floats may have any width.
+fn check_record(record: &Type, time: &Type, value: &Type) -> Result<()> {
+    let fields = if let Type::Record(record) = record { record.fields.as_slice() } else { &[] };
+    if fields.len() != 2 {
+        return Err(refused("interpolate RECORD arguments must have 2 elements"));
+    }
+    for (field, (place, used, wanted)) in
+        fields.iter().zip([("first", "timestamp", time), ("second", "interpolate", value)])
+    {
+        let given = &field.of;
+        if given != wanted
+            && !(given.is_integer() && wanted.is_integer())
+            && !(given.category() == Category::Number && wanted.is_float())
+        {
+            let message = format!("{place} argument of interpolate returned record must match used {used} datatype");
+            return Err(
+                refused(message).with_detail(format!("Returned type {given} does not match expected type {wanted}."))
+            );
+        }
+    }
+    Ok(())
+}
+
+fn simple((name, value): (&str, Value)) -> Result<Value> {
+    let message = || format!("invalid time_bucket_gapfill argument: {name} must be a simple expression");
+    if names_columns(&value.expr) { Err(refused(message())) } else { Ok(value) }
+}
+
+fn refused(message: impl Into<String>) -> SqlError {
+    SqlError::new(INVALID_PARAMETER_VALUE, message)
+}

@@ -1,0 +1,110 @@
+//! Conversions between JSON and values of any type.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::lit;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::tree;
+use meridian_planner_binder::types::{Record, Type};
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INVALID_PARAMETER_VALUE};
+
+use super::value::Typed;
+use super::{Lowering, Result, Value};
+use crate::functions::json::to_json;
+
+impl Lowering<'_> {
+    pub(super) fn json_of(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
+        let format = &self.statement.environment.format;
+        match (from.of, from.element()) {
+            _ if value.is_null() => Value::null(&DataType::Utf8),
+            (Type::Jsonb, _) => Ok(value),
+            _ if from.is_plain() => Ok(Value::text(to_json(value.expr, from.held_as(&value.data_type), format))),
+            (Type::Record(record), _) => self.with_fields(value, |lowering, is_there, fields| {
+                let mut members = Vec::with_capacity(2 * fields.len());
+                for (value, field) in fields.into_iter().zip(&record.fields) {
+                    members.extend([Value::constant(field.name.as_str()), lowering.json_of(value, field.into())?]);
+                }
+                Ok(lowering.kernel("jsonb_build_object", members)?.when(is_there, None))
+            }),
+            (_, Some(element)) => {
+                let elements = self.each(value, |lowering, value| lowering.json_of(value, element))?;
+                Ok(Value::text(to_json(elements.expr, SqlType::Array(Box::new(SqlType::Jsonb)), format)))
+            }
+            _ => {
+                let text = self.output(value, from)?;
+                self.json_of(text, Typed::TEXT)
+            }
+        }
+    }
+
+    /// `jsonb_build_array`, or `jsonb_build_object`, whose keys are texts.
+    pub(super) fn build_json(
+        &mut self,
+        values: Vec<Value>,
+        arguments: &[tree::Expr],
+        is_object: bool,
+    ) -> Result<Value> {
+        let mut members = Vec::with_capacity(values.len());
+        for (place, (value, argument)) in values.into_iter().zip(arguments).enumerate() {
+            members.push(match is_object && place % 2 == 0 {
+                true => self.json_key(value, argument.into())?,
+                false => self.json_of(value, argument.into())?,
+            });
+        }
+        self.kernel(if is_object { "jsonb_build_object" } else { "jsonb_build_array" }, members)
+    }
+
+    pub(super) fn json_key(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
+        if matches!(from.of, Type::Array(_) | Type::Record(_)) {
+            let message = "key value must be scalar, not array, composite, or json";
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
+        }
+        self.cast(value, from, Typed::TEXT)
+    }
+
+    /// A record with the fields of a JSON object. `base` has the values of those that the object lacks.
+    pub(super) fn record_of_json(&mut self, json: Value, base: Option<&Value>, of: &Type) -> Result<Value> {
+        let Type::Record(record) = of else {
+            return Err(SqlError::new(DATATYPE_MISMATCH, "the first argument must be a row type"));
+        };
+        self.once(json, |lowering, json| lowering.populate(&json, base.filter(|base| !base.is_null()), record))
+    }
+
+    fn populate(&mut self, json: &Value, base: Option<&Value>, record: &Record) -> Result<Value> {
+        let mut fields = Vec::with_capacity(record.fields.len());
+        for (position, field) in record.fields.iter().enumerate() {
+            let key = Value::constant(field.name.as_str());
+            let member = self.kernel("json_get", vec![json.clone(), key.clone()])?;
+            let mut value = self.value_of_json(member, field.into())?;
+            if let Some(base) = base {
+                let kept = self.field(base.clone(), position)?;
+                let kept = self.represent(kept, &value.data_type)?;
+                value = value.when(self.kernel("jsonb_exists", vec![json.clone(), key])?.expr, Some(kept));
+            }
+            fields.push(value);
+        }
+        // The keys of anything but an object are an error.
+        let is_there = self.kernel("json_keys", vec![json.clone()])?.expr.is_not_null();
+        self.row(is_there.or(lit(base.is_some())), fields)
+    }
+
+    fn value_of_json(&mut self, json: Value, to: Typed<'_>) -> Result<Value> {
+        let kind = self.kernel("jsonb_typeof", vec![json.clone()])?.expr;
+        let is = |name: &str| kind.clone().eq(lit(name));
+        let no_path = Value::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
+        let text = self.kernel("json_get_text", vec![json.clone(), no_path])?;
+        match (to.of, to.element()) {
+            (Type::Jsonb, _) => Ok(json.when(!is("null"), None)),
+            (Type::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.of),
+            (_, Some(element)) => {
+                let elements = self.kernel("json_elements", vec![json])?;
+                let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;
+                let read = self.input(text, to)?;
+                let read = self.represent(read, &listed.data_type)?;
+                Ok(listed.when(is("array"), Some(read)))
+            }
+            _ => self.input(text, to),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Finds the kernels that implement functions, and calls them with arguments in exactly their types.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::logical_expr::type_coercion::functions::{UDFCoercionExt, fields_with_udf};
+use datafusion::logical_expr::{AggregateUDF, ReturnFieldArgs, ScalarUDF, Volatility};
+use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Kind;
+use meridian_planner_binder::tree::{self, Node};
+use meridian_planner_binder::types::Type;
+
+use super::{Lowering, Result, Statement, Value, lost};
+use crate::functions::session::{self, Clock};
+use crate::functions::{advisory, simplified};
+
+impl Lowering<'_> {
+    pub(super) fn find_kernel(&mut self, name: &str) -> Result<Arc<ScalarUDF>> {
+        let Statement { base, environment, generic, .. } = self.statement;
+        let shared = base.scalar_functions().get(name).cloned();
+        if generic.is_some() {
+            // The others know their statement, or may return its start.
+            let lasting =
+                shared.filter(|kernel| kernel.signature().volatility != Volatility::Stable && !session::is_known(name));
+            return lasting.ok_or_else(|| SqlError::unsupported(format!("a plan with {name} is not kept")));
+        }
+        let own = session::find(name, environment).or(shared).or_else(|| advisory::find(name, environment));
+        own.or_else(|| self.catalog().function(name, environment)).ok_or_else(|| lost(name))
+    }
+
+    pub(super) fn find_aggregate(&self, name: &str) -> Result<Arc<AggregateUDF>> {
+        self.statement.base.aggregate_functions().get(name).cloned().ok_or_else(|| lost(name))
+    }
+
+    pub(super) fn kernel(&mut self, name: &str, arguments: Vec<Value>) -> Result<Value> {
+        if let (Some(generic), Some(clock)) = (self.statement.generic, Clock::find(name)) {
+            return Ok(Value::new(generic.clock(clock), clock.data_type()));
+        }
+        let kernel = self.find_kernel(name)?;
+        self.invoke(&kernel, arguments)
+    }
+
+    pub(super) fn invoke(&mut self, kernel: &ScalarUDF, arguments: Vec<Value>) -> Result<Value> {
+        self.has_awaited_calls |= kernel.as_async().is_some();
+        let arguments = self.fitted(kernel, arguments)?;
+        let fields: Vec<FieldRef> = arguments.iter().map(Value::field).collect();
+        let constants: Vec<Option<&ScalarValue>> = arguments.iter().map(Value::literal).collect();
+        let result =
+            kernel.return_field_from_args(ReturnFieldArgs { arg_fields: &fields, scalar_arguments: &constants })?;
+        Ok(Value::new(kernel.call(arguments.into_iter().map(|value| value.expr).collect()), result.data_type().clone()))
+    }
+
+    /// Converts arguments to the Arrow types that a kernel asks for.
+    pub(super) fn fitted(&mut self, kernel: &impl UDFCoercionExt, arguments: Vec<Value>) -> Result<Vec<Value>> {
+        if arguments.is_empty() {
+            return Ok(arguments);
+        }
+        let fields: Vec<FieldRef> = arguments.iter().map(Value::field).collect();
+        let wanted = fields_with_udf(&fields, kernel).or_else(|refused| {
+            // DataFusion's own kernels do not know our numerics.
+            let as_double = |field: &FieldRef| match *field.data_type() {
+                UNLIMITED => Arc::new(field.as_ref().clone().with_data_type(DataType::Float64)),
+                _ => Arc::clone(field),
+            };
+            fields_with_udf(&fields.iter().map(as_double).collect::<Vec<_>>(), kernel).map_err(|_| refused)
+        })?;
+        arguments.into_iter().zip(wanted).map(|(value, wanted)| self.represent(value, wanted.data_type())).collect()
+    }
+
+    /// A literal, if the value depends neither on rows nor on chance.
+    pub(super) fn folded(&self, value: Value) -> Value {
+        if value.literal().is_some() || value.expr.any_column_refs() || value.expr.contains_outer() {
+            return value;
+        }
+        match simplified(self.statement.base, value.expr.clone(), &Arc::new(DFSchema::empty())) {
+            Ok(expr) if expr.as_literal().is_some_and(|of| of.data_type() == value.data_type) => {
+                Value { expr, ..value }
+            }
+            _ => value,
+        }
+    }
+}
+
+/// The type that a kernel returns for arguments of the binder; `None` if it refuses them.
+pub(crate) fn derive(statement: Statement<'_>, name: &str, kind: Kind, arguments: &[tree::Expr]) -> Option<Type> {
+    let mut lowering = Lowering::new(statement);
+    let mut sample = |argument: &tree::Expr| match &argument.node {
+        Node::Literal(Some(text)) => Value::constant(text.as_str()),
+        Node::Literal(None) => Value::constant(ScalarValue::Null),
+        Node::Constant(value) => Value::constant(value.clone()),
+        _ => {
+            let data_type = argument.of.arrow(argument.typmod);
+            lowering.named("argument", Value::new(datafusion::logical_expr::lit(0), data_type)).1
+        }
+    };
+    let mut samples: Vec<Value> = arguments.iter().map(&mut sample).collect();
+    if kind == Kind::Scalar {
+        return lowering.kernel(name, samples).ok().map(|result| Type::of_arrow(&result.data_type));
+    }
+    let function = lowering.find_aggregate(name).ok()?;
+    if kind == Kind::OrderedSet && matches!(arguments.first()?.node, Node::Constant(_) | Node::Parameter(_)) {
+        samples.rotate_right(1);
+    }
+    let fields: Vec<FieldRef> = lowering.fitted(function.as_ref(), samples).ok()?.iter().map(Value::field).collect();
+    function.return_field(&fields).ok().map(|result| Type::of_arrow(result.data_type()))
+}

@@ -1,0 +1,153 @@
+//! Values may be equal although their bytes differ: the intervals `1 mon` and `30 days`, the jsonb `1` and `1.0`, the
+//! numerics `1.5` and `1.50`, zero and minus zero, and arrays and records of these. Enums have an order of their own.
+//! All of them are compared, grouped and sorted by keys.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::expr::{Case, InList};
+use datafusion::logical_expr::{Expr, Operator, SortExpr, binary_expr, lit};
+use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_binder::registry::Comparison;
+use meridian_planner_binder::tree::Order;
+use meridian_planner_binder::types::{EnumType, Type};
+
+use super::numbers::as_decimals;
+use super::value::joined;
+use super::{Lowering, Result, Value};
+use crate::functions::records::row_key;
+
+/// The use of a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Use {
+    /// The comparisons `=` and `<>`, which take both zeros for equal themselves.
+    Equality,
+    /// Groups, partitions and DISTINCT.
+    Hash,
+    Sort,
+    /// The other comparisons.
+    Order,
+    /// A part of the key of an array or a record. It does not depend on how the value is held.
+    Part,
+}
+
+impl Lowering<'_> {
+    pub(super) fn key(&mut self, value: Value, of: &Type, usage: Use) -> Result<Value> {
+        match of {
+            Type::Interval => self.kernel("interval_order", vec![value]),
+            Type::Jsonb => self.kernel("jsonb_order", vec![value]),
+            Type::Numeric if value.data_type == UNLIMITED || usage == Use::Part => {
+                self.kernel("numeric_key", vec![value])
+            }
+            Type::Float4 | Type::Float8 if matches!(usage, Use::Hash | Use::Part) => {
+                // Adding zero turns minus zero into zero.
+                let zero = Value::constant(ScalarValue::new_zero(&value.data_type)?);
+                Ok(value.with(Operator::Plus, zero))
+            }
+            Type::Enum(of) if !matches!(usage, Use::Equality | Use::Hash) => Ok(rank(value, of)),
+            Type::Record(record) => self.with_fields(value, |lowering, is_there, fields| {
+                let keys = fields
+                    .into_iter()
+                    .zip(&record.fields)
+                    .map(|(value, field)| lowering.key(value, &field.of, Use::Part));
+                let keys = keys.collect::<Result<Vec<_>>>()?;
+                lowering.invoke(&row_key(), [vec![Value::flag(is_there)], keys].concat())
+            }),
+            Type::Array(element) => {
+                let keys = match element.as_ref() {
+                    Type::Numeric => self.kernel("numeric_keys", vec![value])?,
+                    Type::Enum(_) if matches!(usage, Use::Equality | Use::Hash) => value,
+                    _ => self.each(value, |lowering, value| lowering.key(value, element, Use::Part))?,
+                };
+                // Arrow's comparisons put a NULL element before the others.
+                if usage == Use::Order { self.bytes_of(keys) } else { Ok(keys) }
+            }
+            _ => Ok(value),
+        }
+    }
+
+    /// A byte string that sorts as the value does.
+    pub(super) fn bytes_of(&mut self, value: Value) -> Result<Value> {
+        self.once(value, |lowering, value| {
+            lowering.invoke(&row_key(), vec![Value::flag(value.expr.clone().is_not_null()), value])
+        })
+    }
+
+    /// The keys of one Arrow type by which values of a type are compared with one another.
+    pub(super) fn keys(&mut self, values: Vec<Value>, of: &Type, usage: Use) -> Result<Vec<Value>> {
+        if *of == Type::Numeric {
+            let key = |value| self.key(value, of, Use::Part);
+            return as_decimals(&values).map_or_else(|| values.into_iter().map(key).collect(), Ok);
+        }
+        if of.is_integer() || of.is_float() {
+            let widest = values.iter().map(|value| value.data_type.clone()).max_by_key(DataType::primitive_width);
+            let widest = widest.unwrap_or(DataType::Null);
+            return values.into_iter().map(|value| self.key(value.arrow_cast(&widest), of, usage)).collect();
+        }
+        values.into_iter().map(|value| self.key(value, of, usage)).collect()
+    }
+
+    pub(super) fn compare(&mut self, op: Operator, left: Value, right: Value, of: &Type) -> Result<Value> {
+        let orders = matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq);
+        let keys = self.keys(vec![left, right], of, if orders { Use::Order } else { Use::Equality })?;
+        let [left, right] = <[Value; 2]>::try_from(keys).map_err(|_| super::lost("an operand"))?;
+        Ok(Value::flag(binary_expr(left.expr, op, right.expr)))
+    }
+
+    /// `values[0] IN (values[1], ...)`
+    pub(super) fn is_among(&mut self, values: Vec<Value>, of: &Type, negated: bool) -> Result<Value> {
+        /// Most values that are compared one by one because any of them may be a zero.
+        const COMPARED_MAX: usize = 64;
+        let mut list = self.keys(values, of, Use::Equality)?;
+        let value = list.remove(0);
+        if of.is_float() {
+            if list.len() <= COMPARED_MAX && list.iter().any(|item| item.literal().is_none()) {
+                return self.once(value, |_, value| {
+                    let found =
+                        joined(list.into_iter().map(|item| value.expr.clone().eq(item.expr)).collect(), Operator::Or);
+                    Ok(Value::flag(if negated { !found } else { found }))
+                });
+            }
+            // A list finds values by their bits.
+            let zero = ScalarValue::new_zero(&value.data_type)?;
+            let zeros = [zero.arithmetic_negate()?, zero];
+            if list.iter().any(|item| item.literal().is_some_and(|item| zeros.contains(item))) {
+                list.extend(zeros.map(Value::constant));
+            }
+        }
+        let list = list.into_iter().map(|item| item.expr).collect();
+        Ok(Value::flag(Expr::InList(InList::new(Box::new(value.expr), list, negated))))
+    }
+
+    pub(super) fn sort<T>(&mut self, value: Value, of: &Type, order: &Order<T>) -> Result<SortExpr> {
+        Ok(self.key(value, of, Use::Sort)?.expr.sort(!order.is_descending, order.nulls_first))
+    }
+}
+
+pub(super) fn operator_of(comparison: Comparison) -> Operator {
+    match comparison {
+        Comparison::Eq => Operator::Eq,
+        Comparison::NotEq => Operator::NotEq,
+        Comparison::Lt => Operator::Lt,
+        Comparison::LtEq => Operator::LtEq,
+        Comparison::Gt => Operator::Gt,
+        Comparison::GtEq => Operator::GtEq,
+    }
+}
+
+/// The position of an enum's label. Data nodes evaluate it without knowing the type.
+pub(super) fn rank(value: Value, of: &EnumType) -> Value {
+    let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(label)), Box::new(lit(place))));
+    mapped(value, arms.collect(), DataType::Int32)
+}
+
+pub(super) fn label(place: Value, of: &EnumType) -> Value {
+    let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(place)), Box::new(lit(label))));
+    mapped(place, arms.collect(), DataType::Utf8)
+}
+
+fn mapped(value: Value, arms: Vec<(Box<Expr>, Box<Expr>)>, data_type: DataType) -> Value {
+    if arms.is_empty() {
+        return value.arrow_cast(&data_type);
+    }
+    Value::new(Expr::Case(Case::new(Some(Box::new(value.expr)), arms, None)), data_type)
+}

@@ -1,0 +1,71 @@
+//! LIMIT and OFFSET. DataFusion takes only constants, so other counts and WITH TIES filter by the numbers of rows.
+
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, WindowFrame, lit};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::tree::{self, Query};
+use meridian_proto::sqlstate::{INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE};
+
+use super::aggregates::{Clauses, Over, Sink};
+use super::windows::windowed;
+use super::{Lowering, Result, Value, filtered};
+
+impl Lowering<'_> {
+    /// `order` is the one that the rows of `plan` have.
+    pub(super) fn limit(&mut self, plan: LogicalPlan, query: &Query, order: &[SortExpr]) -> Result<LogicalPlan> {
+        let offset = self.count(query.offset.as_ref(), INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?;
+        let limit = self.count(query.limit.as_ref(), INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?;
+        let constant = |count: &Option<Value>| match count.as_ref().map(Value::literal) {
+            None => Some(None),
+            Some(Some(ScalarValue::Int64(count))) => Some(count.and_then(|count| usize::try_from(count).ok())),
+            Some(_) => None,
+        };
+        match (constant(&offset), constant(&limit)) {
+            (Some(None), Some(None)) => return Ok(plan),
+            (Some(skip), Some(fetch)) if !query.with_ties => {
+                return Ok(LogicalPlanBuilder::from(plan).limit(skip.unwrap_or(0), fetch)?.build()?);
+            }
+            _ => {}
+        }
+        let over = Over { partition: Vec::new(), order: order.to_vec(), frame: WindowFrame::new(None) };
+        let (mut sink, clauses) = (Sink::default(), Clauses { over: Some(over), ..Clauses::default() });
+        let mut number = |name| {
+            Ok::<_, SqlError>(
+                self.emit_window(&mut sink, name, Vec::new(), &clauses)?.arrow_cast(&DataType::Int64).expr,
+            )
+        };
+        let place = number("row_number")?;
+        let rank = if query.with_ties { number("rank")? } else { place.clone() };
+        let skipped = offset.map_or(lit(0_i64), |offset| {
+            offset.clone().when(offset.expr.is_not_null(), Some(Value::constant(0_i64))).expr
+        });
+        let mut condition = place.gt(skipped.clone());
+        if let Some(limit) = limit {
+            condition = condition.and(
+                (rank - skipped)
+                    .lt_eq(limit.expr.clone())
+                    .is_not_false()
+                    .and(limit.expr.not_eq(lit(0_i64)).is_not_false()),
+            );
+        }
+        Ok(sorted(filtered(windowed(plan, sink)?, condition)?, order.to_vec()))
+    }
+
+    /// `None` also for NULL, which means that there is no such clause.
+    fn count(&mut self, count: Option<&tree::Expr>, sqlstate: &str, clause: &str) -> Result<Option<Value>> {
+        let count = count.map(|count| self.value(count)).transpose()?.map(|count| self.folded(count));
+        match count.as_ref().map(|count| &count.expr) {
+            Some(Expr::Literal(ScalarValue::Int64(Some(..0)), _)) => {
+                Err(SqlError::new(sqlstate, format!("{clause} must not be negative")))
+            }
+            _ => Ok(count.filter(|count| !count.is_null())),
+        }
+    }
+}
+
+pub(super) fn sorted(plan: LogicalPlan, order: Vec<SortExpr>) -> LogicalPlan {
+    if order.is_empty() { plan } else { LogicalPlan::Sort(Sort { expr: order, input: Arc::new(plan), fetch: None }) }
+}

@@ -1,0 +1,88 @@
+//! Records, which are Arrow structs.
+
+use arrow::datatypes::DataType;
+use datafusion::logical_expr::{Expr, Operator, lit};
+use meridian_planner_binder::types::{Record, record_of};
+
+use super::value::joined;
+use super::{Lowering, Result, Value, lost};
+use crate::functions::records::{self, ROW_OF};
+
+impl Lowering<'_> {
+    /// A record of these fields, or NULL where `is_there` does not hold.
+    pub(super) fn row(&mut self, is_there: Expr, fields: Vec<Value>) -> Result<Value> {
+        let kernel = records::row_of(record_of(fields.iter().map(|field| field.data_type.clone())));
+        self.invoke(&kernel, [vec![Value::flag(is_there)], fields].concat())
+    }
+
+    pub(super) fn field(&mut self, record: Value, position: usize) -> Result<Value> {
+        let DataType::Struct(fields) = &record.data_type else { return Err(lost("a record")) };
+        let data_type = fields.get(position).ok_or_else(|| lost("a field"))?.data_type().clone();
+        match record.expr {
+            Expr::ScalarFunction(mut row) if row.name() == ROW_OF && row.args[0] == lit(true) => {
+                Ok(Value::new(row.args.swap_remove(position + 1), data_type))
+            }
+            _ => self.invoke(&records::field_of(data_type), vec![record, Value::constant(position as u64)]),
+        }
+    }
+
+    /// Builds an expression from whether a record is there, and from its fields.
+    pub(super) fn with_fields(
+        &mut self,
+        record: Value,
+        body: impl FnOnce(&mut Self, Expr, Vec<Value>) -> Result<Value>,
+    ) -> Result<Value> {
+        let DataType::Struct(fields) = record.data_type.clone() else { return Err(lost("a record")) };
+        if let Expr::ScalarFunction(row) = &record.expr
+            && row.name() == ROW_OF
+        {
+            let values = row.args[1..]
+                .iter()
+                .zip(&fields)
+                .map(|(expr, field)| Value::new(expr.clone(), field.data_type().clone()));
+            return body(self, row.args[0].clone(), values.collect());
+        }
+        self.once(record, |lowering, record| {
+            let values = (0..fields.len()).map(|at| lowering.field(record.clone(), at)).collect::<Result<_>>()?;
+            body(lowering, record.expr.is_not_null(), values)
+        })
+    }
+
+    /// A record IS NULL if all its fields are, and IS NOT NULL if none is.
+    pub(super) fn test_record(&mut self, record: Value, is_null: bool) -> Result<Value> {
+        self.with_fields(record, |_, is_there, fields| {
+            let test = if is_null { Expr::is_null } else { Expr::is_not_null };
+            let all = joined(fields.into_iter().map(|field| test(field.expr)).collect(), Operator::And);
+            Ok(Value::flag(if is_null { is_there.is_not_true().or(all) } else { is_there.is_true().and(all) }))
+        })
+    }
+
+    pub(super) fn cast_record(&mut self, record: Value, from: &Record, to: &Record) -> Result<Value> {
+        self.with_fields(record, |lowering, is_there, fields| {
+            let types = from.fields.iter().zip(&to.fields);
+            let cast = |(value, (from, to)): (Value, (_, _))| lowering.cast(value, Into::into(from), Into::into(to));
+            let fields = fields.into_iter().zip(types).map(cast).collect::<Result<_>>()?;
+            lowering.row(is_there, fields)
+        })
+    }
+
+    pub(super) fn write_record(&mut self, record: Value, of: &Record) -> Result<Value> {
+        self.with_fields(record, |lowering, is_there, fields| {
+            let texts = fields.into_iter().zip(&of.fields).map(|(value, field)| lowering.output(value, field.into()));
+            let texts = texts.collect::<Result<Vec<_>>>()?;
+            lowering.invoke(&records::record_out(), [vec![Value::flag(is_there)], texts].concat())
+        })
+    }
+
+    pub(super) fn read_record(&mut self, text: Value, of: &Record) -> Result<Value> {
+        let texts = self.invoke(&records::record_in(), vec![text, Value::constant(of.fields.len() as u64)])?;
+        self.once(texts, |lowering, texts| {
+            let mut fields = Vec::with_capacity(of.fields.len());
+            for (number, field) in (1_i64..).zip(&of.fields) {
+                let text = lowering.kernel("array_subscript", vec![texts.clone(), Value::constant(number)])?;
+                fields.push(lowering.input(text, field.into())?);
+            }
+            lowering.row(texts.expr.is_not_null(), fields)
+        })
+    }
+}

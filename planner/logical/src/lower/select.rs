@@ -1,0 +1,184 @@
+//! The operators of one query, in their order. As in PostgreSQL, volatile calls and sets that no sort needs come after
+//! the sort, so that a LIMIT also limits them.
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
+use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::tree::{self, Distinct, Order, Query};
+use meridian_planner_binder::types::Type;
+
+use super::ctes::with_ctes;
+use super::keys::Use;
+use super::limits::sorted;
+use super::sets::has_set;
+use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
+use crate::rules::sorted_inputs::keep_sort;
+
+impl Lowering<'_> {
+    pub(super) fn query(&mut self, query: &Query) -> Result<Rows> {
+        Ok(self.sorted_query(query, false)?.0)
+    }
+
+    /// With `keeps_keys` the plan also has the columns of the returned order, and may be unsorted.
+    pub(super) fn sorted_query(&mut self, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
+        self.in_frame(Frame::default(), |lowering| {
+            let ctes = lowering.ctes(query)?;
+            let Rows { plan, columns: keys } = lowering.before_targets(query)?;
+            let (rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;
+            Ok((Rows { plan: with_ctes(rows.plan, ctes)?, ..rows }, order))
+        })
+    }
+
+    /// Everything up to the windows. Returns the keys of the groups.
+    fn before_targets(&mut self, query: &Query) -> Result<Rows> {
+        let terms: Vec<_> = query.condition.iter().flat_map(tree::Expr::terms).collect();
+        let mut plan = query.from.as_ref().map_or_else(|| Ok(one_row()), |from| self.from(query, from, &terms))?;
+        if let Some(condition) = &query.condition {
+            plan = filtered(plan, self.value(condition)?.expr)?;
+        }
+        let mut keys = Vec::new();
+        if let Some(groups) = &query.groups {
+            Rows { plan, columns: keys } = self.group(plan, query, groups)?;
+        }
+        plan = self.windows(plan, query)?;
+        if let Some(qualify) = &query.qualify {
+            plan = filtered(plan, self.value(qualify)?.expr)?;
+        }
+        Ok(Rows { plan, columns: keys })
+    }
+
+    fn targets(
+        &mut self,
+        plan: LogicalPlan,
+        query: &Query,
+        keys: &[Value],
+        keeps_keys: bool,
+    ) -> Result<(Rows, Vec<SortExpr>)> {
+        let (mut plan, mut values, order) = match postponed(query) {
+            true => self.keys_first(plan, query, keys)?,
+            false => self.targets_first(plan, query, keys, keeps_keys)?,
+        };
+        plan = self.limit(plan, query, &order)?;
+        values.truncate(query.names.len());
+        let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
+        if keeps_keys {
+            let key = |sort: &SortExpr| Value::new(sort.expr.clone(), arrow::datatypes::DataType::Null);
+            items.extend(order.iter().map(|sort| ("key", key(sort))));
+        }
+        let mut rows = self.project(plan, items)?;
+        let kept = rows.columns.split_off(query.names.len());
+        Ok((rows, kept.into_iter().zip(order).map(|(key, sort)| sort.with_expr(key.expr)).collect()))
+    }
+
+    fn target(&mut self, query: &Query, position: usize, keys: &[Value]) -> Result<Value> {
+        match query.groups.iter().flat_map(|groups| &groups.targets).find(|(target, _)| *target == position) {
+            Some((_, key)) => Ok(keys[*key].clone()),
+            None => self.value(&query.targets[position]),
+        }
+    }
+
+    fn targets_first(
+        &mut self,
+        plan: LogicalPlan,
+        query: &Query,
+        keys: &[Value],
+        keeps_keys: bool,
+    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+        let plan = self.expand_sets(plan, query, &query.targets)?;
+        let values =
+            (0..query.targets.len()).map(|position| self.target(query, position, keys)).collect::<Result<Vec<_>>>()?;
+        let labels = query.names.iter().map(String::as_str).chain(std::iter::repeat("key"));
+        let rows = match &query.distinct {
+            Some(Distinct::On(on)) => self.distinct_on(plan, values, query, on)?,
+            _ => self.project(plan, labels.zip(values).collect())?,
+        };
+        let types: Vec<&Type> = query.targets.iter().map(|target| &target.of).collect();
+        let Rows { plan, columns } =
+            if query.distinct == Some(Distinct::All) { self.distinct(rows, &types)? } else { rows };
+        let order = query.order.iter().map(|order| self.sort(columns[order.by].clone(), types[order.by], order));
+        let order = order.collect::<Result<Vec<_>>>()?;
+        let is_limited = query.limit.is_some() || query.offset.is_some();
+        let is_sorted = matches!(query.distinct, Some(Distinct::On(_))) || (keeps_keys && !is_limited);
+        Ok((if is_sorted { plan } else { sorted(plan, order.clone()) }, columns, order))
+    }
+
+    fn keys_first(
+        &mut self,
+        plan: LogicalPlan,
+        query: &Query,
+        keys: &[Value],
+    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+        let sort_keys = query.order.iter().map(|order| self.target(query, order.by, keys)).collect::<Result<_>>()?;
+        // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
+        let Rows { plan, columns } = self.extend(plan, "key", sort_keys)?;
+        let sort = |(order, key): (&Order<usize>, &Value)| self.sort(key.clone(), &query.targets[order.by].of, order);
+        let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
+        let mut plan = sorted(plan, order.clone());
+        if query.targets.iter().any(has_set) {
+            plan = self.expand_sets(keep_sort(plan)?, query, &query.targets)?;
+        }
+        let mut values = Vec::with_capacity(query.names.len());
+        for position in 0..query.names.len() {
+            let is_volatile = query.targets[position].volatility() >= Volatility::Volatile;
+            values.push(match query.order.iter().position(|order| order.by == position).filter(|_| is_volatile) {
+                Some(key) => columns[key].clone(),
+                None => self.target(query, position, keys)?,
+            });
+        }
+        Ok((plan, values, order))
+    }
+
+    /// The result is sorted by the keys if the query has an order.
+    fn distinct_on(
+        &mut self,
+        mut plan: LogicalPlan,
+        mut values: Vec<Value>,
+        query: &Query,
+        on: &[usize],
+    ) -> Result<Rows> {
+        let needs_column = |value: &Value| value.expr.is_volatile() || value.literal().is_some();
+        if values.iter().any(needs_column) {
+            Rows { plan, columns: values } = self.extend(plan, "column", values)?;
+        }
+        let mut key = |target: usize| {
+            let of = &query.targets[target].of;
+            self.key(values[target].clone(), of, if of.is_float() { Use::Hash } else { Use::Sort }).map(|key| key.expr)
+        };
+        let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;
+        let unsorted =
+            on.iter().skip(query.order.len()).map(|by| Order { by: *by, is_descending: false, nulls_first: false });
+        let order = query
+            .order
+            .iter()
+            .cloned()
+            .chain(unsorted)
+            .map(|order| Ok(key(order.by)?.sort(!order.is_descending, order.nulls_first)));
+        let order = (!query.order.is_empty()).then(|| order.collect::<Result<Vec<_>>>()).transpose()?;
+        let (mut items, mut columns) = (Vec::new(), Vec::new());
+        for value in values {
+            let is_new = matches!(value.expr, Expr::Column(_)) && !items.contains(&value.expr);
+            let (item, column) = if is_new { (value.expr.clone(), value) } else { self.named("column", value) };
+            items.push(item);
+            columns.push(column);
+        }
+        Ok(Rows {
+            plan: LogicalPlan::Distinct(DistinctPlan::On(DistinctOn::try_new(keys, items, order, Arc::new(plan))?)),
+            columns,
+        })
+    }
+}
+
+/// Whether the select list is computed after the sort.
+fn postponed(query: &Query) -> bool {
+    let is_key = |position: usize| query.order.iter().any(|order| order.by == position);
+    let is_late = |(position, target): (usize, &tree::Expr)| {
+        !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)
+    };
+    let may_be = !query.order.is_empty()
+        && query.distinct.is_none()
+        && (query.volatility >= Volatility::Volatile || !query.sets.is_empty());
+    may_be
+        && !query.order.iter().any(|order| has_set(&query.targets[order.by]))
+        && query.targets.iter().enumerate().any(is_late)
+}

@@ -1,0 +1,185 @@
+//! Functions that return sets. Each set is an array that is unnested, except for a series of constants, which streams.
+
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use datafusion::common::{NullHandling, ScalarValue, UnnestOptions};
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Unnest, lit};
+use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::tree::{self, Node, Query};
+use meridian_planner_binder::types::Type;
+use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
+
+use super::{Lowering, Result, Rows, Value, lost};
+use crate::functions::series::series_table;
+use crate::functions::series_list::series_list;
+
+impl Lowering<'_> {
+    /// Expands the sets that these expressions need. Those of one step go side by side, after those of their arguments.
+    pub(super) fn expand_sets<'e>(
+        &mut self,
+        mut plan: LogicalPlan,
+        query: &'e Query,
+        exprs: impl IntoIterator<Item = &'e tree::Expr>,
+    ) -> Result<LogicalPlan> {
+        if query.sets.is_empty() {
+            return Ok(plan);
+        }
+        let mut steps: Vec<Vec<usize>> = Vec::new();
+        for expr in exprs {
+            self.note_sets(query, expr, &mut steps);
+        }
+        for step in steps {
+            let calls: Vec<_> = step.iter().map(|index| &query.sets[*index]).collect();
+            let rows = self.side_by_side(plan, &calls, false)?;
+            self.frame().sets.extend(step.into_iter().zip(rows.columns));
+            plan = rows.plan;
+        }
+        Ok(plan)
+    }
+
+    /// Adds the open sets of an expression to their steps, and returns the number of steps that it needs.
+    fn note_sets(&mut self, query: &Query, expr: &tree::Expr, steps: &mut Vec<Vec<usize>>) -> usize {
+        let frame = self.frame();
+        match expr.node {
+            _ if frame.computed.iter().any(|(known, _)| known == expr) => 0,
+            Node::Set(index) if frame.sets.contains_key(&index) => 0,
+            Node::Set(index) => {
+                let step = self.note_sets(query, &query.sets[index], steps);
+                steps.resize(steps.len().max(step + 1), Vec::new());
+                if !steps[step].contains(&index) {
+                    steps[step].push(index);
+                }
+                step + 1
+            }
+            _ => expr.operands().into_iter().map(|operand| self.note_sets(query, operand, steps)).max().unwrap_or(0),
+        }
+    }
+
+    /// For each row of `input`, the rows of the calls side by side. Returns one value for each call, then their number.
+    pub(super) fn side_by_side(
+        &mut self,
+        input: LogicalPlan,
+        calls: &[&tree::Expr],
+        is_numbered: bool,
+    ) -> Result<Rows> {
+        if let ([only], LogicalPlan::EmptyRelation(_), false) = (calls, &input, is_numbered)
+            && let Some(rows) = self.streamed_series(only)?
+        {
+            return Ok(rows);
+        }
+        let (mut arrays, mut widths) = (Vec::new(), Vec::new());
+        for expr in calls {
+            let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
+            let values = self.values(&call.arguments)?;
+            let columns = self.apply(call, values, &expr.of)?;
+            widths.push(columns.len());
+            arrays.extend(columns);
+        }
+        let count = arrays.len();
+        let Rows { mut plan, columns: mut arrays } = self.extend(input, "set", arrays)?;
+        if is_numbered {
+            let places =
+                arrays.iter().map(|array| self.kernel("array_places", vec![array.clone()])).collect::<Result<_>>()?;
+            let numbered = self.extend(plan, "ordinality", places)?;
+            plan = numbered.plan;
+            arrays.extend(numbered.columns);
+        }
+        let names: Vec<_> = arrays.iter().filter_map(|array| array.expr.try_as_col().cloned()).collect();
+        let options = UnnestOptions { null_handling: NullHandling::Drop, recursions: Vec::new() };
+        let plan = LogicalPlan::Unnest(Unnest::try_new(Arc::new(plan), names.clone(), options)?);
+        let element = |(name, array): (_, &Value)| self.column(name, array.element().clone());
+        let mut elements: Vec<Value> = names.into_iter().zip(&arrays).map(element).collect();
+        let (places, mut columns) = (elements.split_off(count), Vec::new());
+        for width in widths {
+            let mut fields: Vec<Value> = elements.drain(..width).collect();
+            columns.push(if width == 1 { fields.remove(0) } else { self.row(lit(true), fields)? });
+        }
+        if is_numbered {
+            columns.push(self.kernel("greatest", places)?);
+        }
+        Ok(Rows { plan, columns })
+    }
+
+    fn streamed_series(&mut self, expr: &tree::Expr) -> Result<Option<Rows>> {
+        let Node::Call(call) = &expr.node else { return Ok(None) };
+        if call.function.special() != Some(Special::Series) {
+            return Ok(None);
+        }
+        if self.statement.generic.is_some() {
+            return Err(SqlError::unsupported("the rows of a series are made for one statement"));
+        }
+        let values = self.values(&call.arguments)?;
+        let values = self.bounds_of_series(values, &expr.of)?;
+        let Some(bounds) = values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<ScalarValue>>>()
+        else {
+            return Ok(None);
+        };
+        let table = series_table(&bounds, &self.statement.environment.format)?;
+        let plan = LogicalPlanBuilder::scan(self.qualifier("series"), provider_as_source(table), None)?.build()?;
+        Ok(Some(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan }))
+    }
+
+    pub(super) fn series(&mut self, values: Vec<Value>, of: &Type) -> Result<Value> {
+        let bounds = self.bounds_of_series(values, of)?;
+        self.invoke(&series_list(&self.statement.environment.format), bounds)
+    }
+
+    /// The bounds and the step, as literals where they are constant. Numerics become decimals of one scale.
+    fn bounds_of_series(&mut self, values: Vec<Value>, of: &Type) -> Result<Vec<Value>> {
+        let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+        if *of != Type::Numeric {
+            return Ok(values);
+        }
+        let narrow = |value: Value| value.literal().and_then(narrowed).map_or(value, Value::constant);
+        let values: Vec<Value> = values.into_iter().map(narrow).collect();
+        let scale = |value: &Value| match value.data_type {
+            DataType::Decimal128(_, scale) => scale,
+            UNLIMITED if !value.is_null() => NUMERIC_UNLIMITED.1,
+            _ => 0,
+        };
+        let common = DataType::Decimal128(NUMERIC_DIGITS_MAX, values.iter().map(scale).max().unwrap_or(0));
+        values.into_iter().map(|value| self.represent(value, &common)).collect()
+    }
+
+    /// The functions of one item of FROM, above the one row of `input`.
+    pub(super) fn functions(&mut self, input: LogicalPlan, calls: &[tree::Expr], is_numbered: bool) -> Result<Rows> {
+        let is_set = |call: &tree::Expr| matches!(&call.node, Node::Call(call) if call.function.returns_set);
+        let Rows { plan, columns: mut results } = match calls {
+            [only] if !is_set(only) => {
+                let value = self.value(only)?;
+                let mut rows = self.extend(input, "result", vec![value])?;
+                rows.columns.extend(is_numbered.then(|| Value::constant(1_i64)));
+                rows
+            }
+            _ => self.side_by_side(input, &calls.iter().collect::<Vec<_>>(), is_numbered)?,
+        };
+        let (number, mut columns) = (results.pop_if(|_| is_numbered), Vec::new());
+        for (result, call) in results.into_iter().zip(calls) {
+            match &call.of {
+                Type::Record(record) => {
+                    for position in 0..record.fields.len() {
+                        columns.push(self.field(result.clone(), position)?);
+                    }
+                }
+                _ => columns.push(result),
+            }
+        }
+        columns.extend(number);
+        Ok(Rows { plan, columns })
+    }
+}
+
+/// Whether an expression of a query has a set.
+pub(super) fn has_set(expr: &tree::Expr) -> bool {
+    expr.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Set(_)))
+}
+
+/// A condition that always holds, but reads the values. The optimizer then keeps the calls that make them.
+pub(super) fn reading(values: impl IntoIterator<Item = Expr>) -> Option<Expr> {
+    let read = values.into_iter().map(Expr::is_null).reduce(Expr::or)?;
+    Some(read.or(datafusion::functions::math::expr_fn::random().lt(lit(2.0))))
+}

@@ -1,0 +1,119 @@
+//! Subqueries in expressions, and ANY and ALL.
+
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use datafusion::common::{ScalarValue, Spans};
+use datafusion::functions::core::r#struct;
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Subquery};
+use meridian_planner_binder::registry::{Comparison, Implementation};
+use meridian_planner_binder::tree::{self, Call, Query, Sublink};
+use meridian_planner_binder::types::Type;
+
+use super::aggregates::{Clauses, Sink};
+use super::calls::pair;
+use super::keys::{Use, operator_of};
+use super::value::Typed;
+use super::{Lowering, Result, Rows, Value};
+use crate::functions::or_empty::or_empty;
+use crate::functions::quantified::quantified;
+
+impl Lowering<'_> {
+    pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
+        self.has_subqueries = true;
+        match sublink {
+            Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
+            Sublink::Exists => {
+                let mut rows = self.apart(|lowering| lowering.query(query))?;
+                if rows.columns.is_empty() {
+                    // DataFusion cannot join a subquery without columns.
+                    rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
+                }
+                Ok(Value::flag(Expr::Exists(Exists::new(subquery(rows.plan), false))))
+            }
+            Sublink::Array => {
+                let (rows, order) = self.apart(|lowering| lowering.sorted_query(query, true))?;
+                let mut sink = Sink::default();
+                let array =
+                    self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
+                let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
+                let gathered = scalar(self.project(plan, vec![("array", array)])?);
+                self.invoke(&or_empty(), vec![gathered])
+            }
+            Sublink::Quantified { values, comparison, is_all } => {
+                self.quantified_query(values, *comparison, *is_all, query)
+            }
+        }
+    }
+
+    fn quantified_query(
+        &mut self,
+        values: &[tree::Expr],
+        comparison: Comparison,
+        is_all: bool,
+        query: &Query,
+    ) -> Result<Value> {
+        let Rows { plan, columns } = self.apart(|lowering| lowering.query(query))?;
+        let usage = if comparison.orders() { Use::Order } else { Use::Equality };
+        let (mut outer, mut inner) = (Vec::new(), Vec::new());
+        for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
+            let sides = vec![self.value(value)?, self.cast(column, target.into(), Typed::plain(&value.of))?];
+            let [left, right] = pair(self.keys(sides, &value.of, usage)?)?;
+            outer.push(left.expr);
+            inner.push(("key", right));
+        }
+        let rows = subquery(self.project(plan, inner)?.plan);
+        let value = Box::new(if outer.len() == 1 { outer.remove(0) } else { r#struct().call(outer) });
+        Ok(Value::flag(match (comparison, is_all) {
+            (Comparison::Eq, false) | (Comparison::NotEq, true) => {
+                Expr::InSubquery(InSubquery::new(value, rows, is_all))
+            }
+            _ => {
+                let quantifier = if is_all { SetQuantifier::All } else { SetQuantifier::Any };
+                Expr::SetComparison(SetComparison::new(value, rows, operator_of(comparison), quantifier))
+            }
+        }))
+    }
+
+    /// An operator between a value and each element of an array.
+    pub(super) fn quantified(&mut self, call: &Call, is_all: bool) -> Result<Value> {
+        let [value, array] = pair(self.values(&call.arguments)?)?;
+        let (array, of) = (self.flattened(array)?, &call.arguments[0].of);
+        let Implementation::Compare(comparison) = call.function.implementation else {
+            let answers = self.once(value, |lowering, value| {
+                lowering.each(array, |lowering, element| {
+                    Ok(lowering.apply(call, vec![value, element], &Type::Bool)?.remove(0))
+                })
+            })?;
+            return Ok(Value::flag(quantified(Value::constant(true).expr, Comparison::Eq, is_all, answers.expr)));
+        };
+        let is_membership = matches!((comparison, is_all), (Comparison::Eq, false) | (Comparison::NotEq, true));
+        let array = self.folded(array);
+        if let Some(ScalarValue::List(list)) = array.literal().filter(|list| is_membership && !list.is_null())
+            && let elements = list.value(0)
+            && !elements.is_empty()
+        {
+            let items = (0..elements.len()).map(|at| Ok(Value::constant(ScalarValue::try_from_array(&elements, at)?)));
+            return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, of, is_all);
+        }
+        let (value, array) = match of {
+            Type::Enum(_) if !comparison.orders() => (value, array),
+            Type::Numeric
+                if matches!(value.data_type, DataType::Decimal128(..)) && value.data_type == *array.element() =>
+            {
+                (value, array)
+            }
+            _ => (self.key(value, of, Use::Part)?, self.key(array, &of.clone().array(), Use::Part)?),
+        };
+        Ok(Value::flag(quantified(value.expr, comparison, is_all, array.expr)))
+    }
+}
+
+pub(super) fn subquery(plan: LogicalPlan) -> Subquery {
+    Subquery { outer_ref_columns: plan.all_out_ref_exprs(), subquery: Arc::new(plan), spans: Spans::new() }
+}
+
+fn scalar(mut rows: Rows) -> Value {
+    Value::new(Expr::ScalarSubquery(subquery(rows.plan)), rows.columns.remove(0).data_type)
+}

@@ -1,0 +1,143 @@
+//! An expression of a plan with its Arrow type, which DataFusion would compute anew from all operands each time.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::expr::{Case, Cast};
+use datafusion::logical_expr::{Expr, Operator, binary_expr};
+use meridian_planner_binder::tree;
+use meridian_planner_binder::types::{self, Type, Typmod};
+use meridian_proto::SqlType;
+
+use super::Result;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Value {
+    pub expr: Expr,
+    pub data_type: DataType,
+}
+
+/// The SQL type of a value.
+#[derive(Clone, Copy)]
+pub(super) struct Typed<'a> {
+    pub of: &'a Type,
+    pub typmod: Option<Typmod>,
+}
+
+impl Value {
+    pub(super) fn new(expr: Expr, data_type: DataType) -> Self {
+        Self { expr, data_type }
+    }
+
+    pub(super) fn constant(value: impl Into<ScalarValue>) -> Self {
+        let value = value.into();
+        Self { data_type: value.data_type(), expr: Expr::Literal(value, None) }
+    }
+
+    pub(super) fn null(data_type: &DataType) -> Result<Self> {
+        Ok(Self::constant(ScalarValue::try_from(data_type)?))
+    }
+
+    pub(super) fn flag(expr: Expr) -> Self {
+        Self::new(expr, DataType::Boolean)
+    }
+
+    pub(super) fn text(expr: Expr) -> Self {
+        Self::new(expr, DataType::Utf8)
+    }
+
+    pub(super) fn literal(&self) -> Option<&ScalarValue> {
+        self.expr.as_literal()
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        self.literal().is_some_and(ScalarValue::is_null)
+    }
+
+    pub(super) fn field(&self) -> FieldRef {
+        Arc::new(Field::new("value", self.data_type.clone(), true))
+    }
+
+    /// The Arrow type of an array's elements.
+    pub(super) fn element(&self) -> &DataType {
+        if let DataType::List(item) = &self.data_type { item.data_type() } else { &DataType::Null }
+    }
+
+    /// Converts by Arrow's cast, which fails for a value that does not fit.
+    pub(super) fn arrow_cast(self, to: &DataType) -> Self {
+        if self.data_type == *to {
+            return self;
+        }
+        match self.literal().and_then(|value| value.cast_to(to).ok()) {
+            Some(value) => Self::constant(value),
+            None => Self::new(Expr::Cast(Cast::new(Box::new(self.expr), to.clone())), to.clone()),
+        }
+    }
+
+    /// An operator whose result has the type of its operands.
+    pub(super) fn with(self, op: Operator, other: Self) -> Self {
+        Self::new(binary_expr(self.expr, op, other.expr), self.data_type)
+    }
+
+    /// `CASE WHEN condition THEN self ELSE otherwise END`
+    pub(super) fn when(self, condition: Expr, otherwise: Option<Self>) -> Self {
+        let (branch, otherwise) = ((Box::new(condition), Box::new(self.expr)), otherwise.map(|of| Box::new(of.expr)));
+        Self::new(Expr::Case(Case::new(None, vec![branch], otherwise)), self.data_type)
+    }
+}
+
+impl<'a> Typed<'a> {
+    pub(super) const TEXT: Self = Self::plain(&Type::Text);
+
+    pub(super) const fn plain(of: &'a Type) -> Self {
+        Self { of, typmod: None }
+    }
+
+    pub(super) fn arrow(self) -> DataType {
+        self.of.arrow(self.typmod)
+    }
+
+    pub(super) fn element(self) -> Option<Self> {
+        self.of.element().map(|of| Self { of, ..self })
+    }
+
+    /// Whether `pgtypes` reads and writes such values.
+    pub(super) fn is_plain(self) -> bool {
+        !matches!(self.of, Type::Catalog(_))
+            && !matches!(self.of.innermost(), Type::Catalog(_) | Type::Record(_) | Type::Foreign(_))
+    }
+
+    /// The type by which `pgtypes` reads and writes values that are held as `data_type`.
+    pub(super) fn held_as(self, data_type: &DataType) -> SqlType {
+        let declared = self.of.sql_type(self.typmod);
+        match (self.element(), data_type) {
+            _ if declared.arrow() == *data_type => declared,
+            (Some(element), DataType::List(item)) => SqlType::Array(Box::new(element.held_as(item.data_type()))),
+            _ => SqlType::of_arrow(data_type).unwrap_or(declared),
+        }
+    }
+}
+
+impl<'a> From<&'a tree::Expr> for Typed<'a> {
+    fn from(expr: &'a tree::Expr) -> Self {
+        Self { of: &expr.of, typmod: expr.typmod }
+    }
+}
+
+impl<'a> From<&'a types::Field> for Typed<'a> {
+    fn from(field: &'a types::Field) -> Self {
+        Self { of: &field.of, typmod: field.typmod }
+    }
+}
+
+/// Joins conditions in their order. A long list becomes a balanced tree, since DataFusion recurses over it.
+pub(super) fn joined(mut terms: Vec<Expr>, op: Operator) -> Expr {
+    const CHAIN_MAX: usize = 32;
+    if terms.len() > CHAIN_MAX {
+        let second = terms.split_off(terms.len() / 2);
+        return binary_expr(joined(terms, op), op, joined(second, op));
+    }
+    let whole = terms.into_iter().reduce(|left, right| binary_expr(left, op, right));
+    whole.unwrap_or_else(|| Expr::Literal((op == Operator::And).into(), None))
+}

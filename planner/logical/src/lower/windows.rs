@@ -1,0 +1,213 @@
+//! Window functions and their frames.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::function::WindowUDFFieldArgs;
+use datafusion::logical_expr::{
+    LogicalPlan, LogicalPlanBuilder, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
+    WindowUDF,
+};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::tree::{self, FrameBound, FrameUnits, Query};
+use meridian_planner_binder::types::Type;
+use meridian_proto::sqlstate::{
+    INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION, INVALID_PRECEDING_OR_FOLLOWING_SIZE, NULL_VALUE_NOT_ALLOWED,
+};
+use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
+
+use super::aggregates::{Clauses, Over, Sink};
+use super::keys::Use;
+use super::numbers::as_decimals;
+use super::{Lowering, Result, Value, lost};
+use crate::functions::shift::shift;
+use crate::rules::sorted_inputs::keep_order;
+
+impl Lowering<'_> {
+    pub(super) fn windows(&mut self, plan: LogicalPlan, query: &Query) -> Result<LogicalPlan> {
+        if query.windows.is_empty() {
+            return Ok(plan);
+        }
+        let plan = self.expand_sets(plan, query, query.windows.iter().flat_map(tree::Window::expressions))?;
+        let mut sink = Sink::default();
+        for window in &query.windows {
+            let over = self.over(window)?;
+            let value = self.aggregate(&mut sink, &window.function, Some(over))?;
+            self.frame().windows.push(value);
+        }
+        windowed(plan, sink)
+    }
+
+    fn over(&mut self, window: &tree::Window) -> Result<Over> {
+        let key = |key: &tree::Expr| self.value(key).and_then(|value| self.key(value, &key.of, Use::Hash));
+        let partition = window.partition.iter().map(key).map(|key| key.map(|key| key.expr)).collect::<Result<_>>()?;
+        let mut keys = self.values(window.order.iter().map(|order| &order.by))?;
+        let bounds = window.frame.iter().flat_map(|frame| [&frame.start, &frame.end]);
+        let mut offsets = self.values(bounds.filter_map(FrameBound::offset))?;
+        let is_measured =
+            !offsets.is_empty() && window.frame.as_ref().is_some_and(|frame| frame.units == FrameUnits::Range);
+        if is_measured {
+            offsets.insert(0, keys.remove(0));
+            offsets = self.measurable(offsets, &window.order[0].by.of)?;
+            keys.push(offsets.remove(0));
+        }
+        let mut order = Vec::with_capacity(keys.len());
+        for (key, sorted) in keys.into_iter().zip(&window.order) {
+            let of = &sorted.by.of;
+            let key = if of.is_float() { self.key(key, of, Use::Hash)? } else { key };
+            // An offset is added to the value itself, so that cannot become a key.
+            order.push(self.sort(key, if is_measured { &Type::Unknown } else { of }, sorted)?);
+        }
+        let frame = match &window.frame {
+            // Without an order all rows are peers.
+            Some(frame) if frame.units != FrameUnits::Range || !order.is_empty() => self.frame_of(frame, offsets)?,
+            _ => WindowFrame::new((!order.is_empty()).then_some(false)),
+        };
+        Ok(Over { partition, order, frame })
+    }
+
+    /// A sort key and its offsets in the types that DataFusion adds.
+    fn measurable(&mut self, mut values: Vec<Value>, of: &Type) -> Result<Vec<Value>> {
+        let common = match of {
+            Type::Numeric => match as_decimals(&values) {
+                Some(decimals) => return Ok(decimals),
+                None => DataType::Decimal128(NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED.1),
+            },
+            Type::Date | Type::Time => {
+                let key = values.remove(0);
+                let key = if *of == Type::Time {
+                    key.arrow_cast(&DataType::Int64).arrow_cast(&Type::Timestamp.arrow(None))
+                } else {
+                    key
+                };
+                values.insert(0, self.represent(key, &Type::Timestamp.arrow(None))?);
+                return Ok(values);
+            }
+            number if number.is_integer() || number.is_float() => values[1].data_type.clone(),
+            _ => return Ok(values),
+        };
+        values.into_iter().map(|value| self.represent(value, &common)).collect()
+    }
+
+    fn frame_of(&mut self, frame: &tree::Frame, offsets: Vec<Value>) -> Result<WindowFrame> {
+        let mut offsets = offsets.into_iter();
+        let mut bound = |bound: &FrameBound, side: &str| -> Result<WindowFrameBound> {
+            let offset = match bound.offset().and_then(|_| offsets.next()) {
+                Some(offset) => self.offset(offset, frame.units, side)?,
+                None => ScalarValue::UInt64(None),
+            };
+            Ok(match bound {
+                FrameBound::Preceding(_) => WindowFrameBound::Preceding(offset),
+                FrameBound::CurrentRow => WindowFrameBound::CurrentRow,
+                FrameBound::Following(_) => WindowFrameBound::Following(offset),
+            })
+        };
+        let units = match frame.units {
+            FrameUnits::Rows => WindowFrameUnits::Rows,
+            FrameUnits::Range => WindowFrameUnits::Range,
+            FrameUnits::Groups => WindowFrameUnits::Groups,
+        };
+        Ok(WindowFrame::new_bounds(units, bound(&frame.start, "starting")?, bound(&frame.end, "ending")?))
+    }
+
+    fn offset(&mut self, offset: Value, units: FrameUnits, side: &str) -> Result<ScalarValue> {
+        let offset = self.folded(offset);
+        let value =
+            offset.literal().ok_or_else(|| SqlError::unsupported("the offset of a frame must be a constant"))?;
+        let zero = ScalarValue::new_zero(&offset.data_type)?;
+        let value = if self.statement.is_described { &zero } else { value };
+        let length = |value: &ScalarValue| match value {
+            ScalarValue::IntervalMonthDayNano(Some(of)) => {
+                let days = i128::from(of.months) * 30 + i128::from(of.days);
+                ScalarValue::Decimal128(
+                    Some(days * 86_400_000_000_000 + i128::from(of.nanoseconds)),
+                    NUMERIC_DIGITS_MAX,
+                    0,
+                )
+            }
+            other => other.clone(),
+        };
+        let refused = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
+        match (units, length(value) < length(&zero)) {
+            _ if value.is_null() => {
+                Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("frame {side} offset must not be null")))
+            }
+            (FrameUnits::Range, true) => refused("invalid preceding or following size in window function".to_owned()),
+            (FrameUnits::Range, false) => Ok(value.clone()),
+            (_, true) => refused(format!("frame {side} offset must not be negative")),
+            (_, false) => Ok(value.cast_to(&DataType::UInt64)?),
+        }
+    }
+
+    /// `lag`, `lead` and `nth_value`. DataFusion takes only constants for their other arguments.
+    pub(super) fn other_row(
+        &mut self,
+        sink: &mut Sink,
+        special: Special,
+        mut values: Vec<Value>,
+        clauses: &Clauses,
+    ) -> Result<Value> {
+        let (value, default) = (values.remove(0), values.get(1).cloned());
+        let place = self
+            .folded(values.first().map_or(Value::constant(1_i64), |place| place.clone().arrow_cast(&DataType::Int64)));
+        if place.is_null() {
+            return Value::null(&value.data_type);
+        }
+        if special == Special::NthValue {
+            return match place.literal() {
+                Some(ScalarValue::Int64(Some(1..))) => self.emit_window(sink, "nth_value", vec![value, place], clauses),
+                Some(_) => Err(SqlError::new(
+                    INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
+                    "argument of nth_value must be greater than zero",
+                )),
+                None => Err(SqlError::unsupported("the position of nth_value must be a constant")),
+            };
+        }
+        let mut shifted = |lowering: &mut Self, value: Value| match place.literal() {
+            Some(_) => lowering.emit_window(
+                sink,
+                if special == Special::Lag { "lag" } else { "lead" },
+                vec![value, place.clone()],
+                clauses,
+            ),
+            None => lowering.window_call(sink, shift(special == Special::Lag), vec![value, place.clone()], clauses),
+        };
+        let found = shifted(self, value)?;
+        let Some(default) = default else { return Ok(found) };
+        let exists = if clauses.ignores_nulls {
+            found.expr.clone().is_not_null()
+        } else {
+            shifted(self, Value::constant(true))?.expr
+        };
+        Ok(found.when(exists.or(place.expr.is_null()), Some(default)))
+    }
+
+    pub(super) fn emit_window(
+        &mut self,
+        sink: &mut Sink,
+        name: &str,
+        values: Vec<Value>,
+        clauses: &Clauses,
+    ) -> Result<Value> {
+        let function = self.statement.base.window_functions().get(name).cloned().ok_or_else(|| lost(name))?;
+        self.window_call(sink, function, values, clauses)
+    }
+
+    fn window_call(
+        &mut self,
+        sink: &mut Sink,
+        function: Arc<WindowUDF>,
+        values: Vec<Value>,
+        clauses: &Clauses,
+    ) -> Result<Value> {
+        let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
+        let data_type = function.field(WindowUDFFieldArgs::new(&fields, function.name()))?.data_type().clone();
+        Ok(self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, clauses))
+    }
+}
+
+pub(super) fn windowed(plan: LogicalPlan, sink: Sink) -> Result<LogicalPlan> {
+    Ok(keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)?)
+}

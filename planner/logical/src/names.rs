@@ -1,0 +1,83 @@
+//! Answers the binder's questions from a statement's relations and kernels.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::catalog::{Catalog, Found, View};
+use meridian_planner_binder::registry::{Function, Kind};
+use meridian_planner_binder::tree::{Expr, Table};
+use meridian_planner_binder::types::{Enums, Field, Record, Type};
+use meridian_planner_syntax::name::Name;
+
+use crate::lower::{Statement, derive};
+use crate::relations::{Facts, Relations};
+
+pub(crate) struct Names<'a> {
+    statement: Statement<'a>,
+    /// The relations of a view's owner, which take the place of the statement's.
+    owner: Option<Box<dyn Relations>>,
+    enums: OnceCell<Enums>,
+}
+
+impl<'a> Names<'a> {
+    pub(crate) fn new(statement: Statement<'a>) -> Self {
+        Self { statement, owner: None, enums: OnceCell::new() }
+    }
+
+    fn relations(&self) -> &dyn Relations {
+        self.owner.as_deref().unwrap_or(self.statement.relations)
+    }
+
+    fn enums(&self) -> &Enums {
+        self.enums.get_or_init(|| self.relations().enums())
+    }
+
+    pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> Field {
+        Field::of_arrow(field, |oid| self.enums().by_oid(oid).cloned())
+    }
+
+    fn find(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+        let (relations, schema) = (self.relations(), name.schema.as_deref());
+        let qualified = |facts: &Facts| Name { schema: facts.schema.clone(), name: name.name.clone() };
+        if let Some(view) = relations.view(schema, &name.name)? {
+            let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
+            let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
+            let catalog = Box::new(Self { owner: relations.of_owner(schema, &name.name), ..Self::new(self.statement) });
+            let name = qualified(&relations.facts(name));
+            return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), catalog }));
+        }
+        let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
+        let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
+        let facts = relations.facts(name);
+        let (name, handle) = (qualified(&facts), Arc::new(provider));
+        Ok(Found::Table(Table { name, columns, key: facts.key, is_hypertable: facts.is_hypertable, handle }))
+    }
+}
+
+impl Catalog for Names<'_> {
+    fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+        self.relations().may_read(name.schema.as_deref(), &name.name)?;
+        self.find(name)
+    }
+
+    fn user_type(&self, name: &Name) -> Option<Type> {
+        if let Some(of) = self.enums().by_name(name) {
+            return Some(Type::Enum(Arc::clone(of)));
+        }
+        let (name, fields) = match self.find(name).ok()? {
+            Found::Table(table) => (table.name, table.columns),
+            Found::View(view) => (view.name, view.columns),
+        };
+        Some(Type::Record(Arc::new(Record { name: Some(name), fields })))
+    }
+
+    fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+        self.relations().user_functions(name)
+    }
+
+    fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type> {
+        derive(self.statement, kernel, kind, arguments)
+    }
+}

@@ -1,0 +1,58 @@
+//! The tables and functions that a statement can name, and the binder's view of them.
+
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::types::Enums;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::object::View;
+
+use crate::functions::identifiers::Objects;
+
+/// Looks up tables and functions for a statement.
+pub trait Relations: Send + Sync {
+    /// Fails with 42501 if the statement's role may not read the relation.
+    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
+
+    /// The relations as the owner of a view may read them.
+    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
+
+    fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
+
+    /// The facts about a table or a view that exists.
+    fn facts(&self, name: &Name) -> Facts;
+
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError>;
+
+    /// A kernel that reads or changes the catalog.
+    fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
+
+    /// The routines of this name that users have created.
+    fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError>;
+
+    /// The kernel that calls one of [`Self::user_functions`] with arguments for the parameters at `places`.
+    fn routine(
+        &self,
+        routine: &Handle,
+        places: &[usize],
+        environment: &Arc<Environment>,
+    ) -> Result<Arc<ScalarUDF>, SqlError>;
+
+    /// The objects by whose names `regclass` and similar types are read and written.
+    fn objects(&self) -> Arc<dyn Objects>;
+
+    fn enums(&self) -> Enums;
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The relation's schema; `None` for rows that the statement itself supplies.
+    pub schema: Option<String>,
+    /// Positions of the primary key's columns.
+    pub key: Vec<usize>,
+    pub is_hypertable: bool,
+}
