@@ -394,7 +394,7 @@ impl Expr {
         }
     }
 
-    /// Whether the expression or any part of it passes a test. The test also gets the number of subqueries around a part.
+    /// Whether the expression or a part of it passes a test, which also gets the number of subqueries around the part.
     pub fn any(&self, test: &mut dyn FnMut(&Self, usize) -> bool) -> bool {
         self.any_at(0, test)
     }

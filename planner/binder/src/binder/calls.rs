@@ -20,7 +20,7 @@ use super::{Binder, Parameters};
 use crate::Result;
 use crate::casts::Context;
 use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
-use crate::registry::{self, Absent, Function, Implementation, Pattern, Volatility};
+use crate::registry::{self, Absent, Function, Implementation, Kind, Pattern, Volatility};
 use crate::tree::{Call, Expr, Node, Query, Source};
 use crate::types::{Field, Type};
 
@@ -95,9 +95,7 @@ impl Binder<'_> {
         if may_be_built_in
             && matches!(choose(registry::procedures(&name.name), &arguments, Casts::Lenient), Choice::One(..))
         {
-            let types: Vec<String> = arguments.values.iter().map(|value| value.of.to_string()).collect();
-            let message = format!("{}({}) is a procedure", name.name, types.join(", "));
-            return Err(SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a procedure, use CALL."));
+            return Err(is_a_procedure(&name.name, &arguments.values));
         }
         if let Some(cast) = self.cast_by_call(name, &arguments)? {
             return Ok(cast);
@@ -231,7 +229,10 @@ impl Binder<'_> {
 
     /// Finishes the call of a function that is neither an aggregate nor a window function.
     pub(super) fn plain_call(&mut self, call: Expr) -> Result<Expr> {
-        let Node::Call(Call { function, .. }) = &call.node else { return Ok(call) };
+        let Node::Call(Call { function, arguments, .. }) = &call.node else { return Ok(call) };
+        if function.kind == Kind::Procedure && function.schema.is_some() {
+            return Err(is_a_procedure(&function.name, arguments));
+        }
         if !function.returns_set {
             return Ok(call);
         }
@@ -316,4 +317,10 @@ fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknow
     }
     SqlError::new(AMBIGUOUS_FUNCTION, format!("function {name}({types}) is not unique"))
         .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
+}
+
+fn is_a_procedure(name: &str, arguments: &[Expr]) -> SqlError {
+    let types: Vec<String> = arguments.iter().map(|value| value.of.to_string()).collect();
+    let message = format!("{name}({}) is a procedure", types.join(", "));
+    SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a procedure, use CALL.")
 }

@@ -1,4 +1,4 @@
-//! UNION, INTERSECT and EXCEPT. A chain of one operator is bound as a single operation, so that its length adds no depth.
+//! UNION, INTERSECT and EXCEPT. A chain of one operator is one operation, so that its length adds no depth.
 
 use datafusion::sql::sqlparser::ast::{SetExpr, SetOperator, SetQuantifier};
 

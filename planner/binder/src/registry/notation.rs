@@ -11,9 +11,9 @@
 //! - A result is `[setof] type`, `[setof] (name type, ...)`, or `setof name:type`.
 //! - `for T in ...` repeats the line with each type for `T`. There may be a second variable.
 //! - The flags are `stable`, `volatile`, `effects`, `aggregate`, `ordered`, `window`, `procedure` and `extension`.
-//! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `sql ...`, `query ...`, `compare`, or `@Special`.
-//!   Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set returns an array,
-//!   and a set of rows may have one kernel for each column.
+//! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `sql ...`, `query ...`, `compare`, or
+//!   `@Special`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
+//!   returns an array, and a set of rows may have one kernel for each column.
 //!
 //! The tables are a part of the program, so a wrong line is a panic, which every test meets.
 

@@ -32,6 +32,7 @@ impl Lowering<'_> {
             Node::Window(index) => self.seen(0, |frame| frame.windows.get(*index)),
             Node::Set(index) => self.seen(0, |frame| frame.sets.get(index)),
             Node::Constant(value) => Ok(Value::constant(value.clone())),
+            Node::Literal(None) if expr.of == Type::Unknown => Ok(Value::constant(ScalarValue::Null)),
             Node::Literal(text) => Ok(Value::constant(ScalarValue::Utf8(text.clone()))),
             Node::Parameter(index) => match self.statement.generic {
                 Some(generic) => generic.placeholder(*index, &expr.of).map(|(expr, of)| Value::new(expr, of)),
