@@ -79,6 +79,10 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
         (Timestamp | Timestamptz | Date | Time, Int8) | (Date, Int4) => Context::Explicit,
         (Timestamp | Timestamptz, Type::Float8) | (Int4 | Int8, Timestamp | Timestamptz | Date) => Context::Explicit,
         (Uuid, Bytea) | (Bytea, Uuid) | (Int4, Interval) => Context::Explicit,
+        (Timestamp | Timestamptz, Int4) | (Type::Float8, Timestamp | Timestamptz) => Context::Explicit,
+        (from, Bytea) if from.is_integer() => Context::Explicit,
+        (from, Type::Jsonb) if *from == Bool || is_number(from) => Context::Explicit,
+        (from, Type::Array(to)) if from == to.as_ref() && !from.is_string() => Context::Explicit,
         (Type::Array(_), Catalog(vector)) if vector.is_vector() => Context::Explicit,
         _ => return None,
     })

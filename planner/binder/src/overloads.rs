@@ -12,7 +12,7 @@ use crate::tree::{Expr, Node};
 use crate::types::{Category, Field, Type};
 
 /// A call's arguments as they are written.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Arguments {
     pub values: Vec<Expr>,
     /// The names of the last arguments.
@@ -37,7 +37,8 @@ pub(crate) struct Instance {
 pub(crate) enum Choice<'a> {
     None,
     One(Candidate<'a>, Instance),
-    Several,
+    /// The overloads that fit equally well, in the order of the registry.
+    Several(Vec<(Candidate<'a>, Instance)>),
 }
 
 /// Whether the casts of our extensions count as implicit.
@@ -74,9 +75,9 @@ pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, 
         by_known_type(&mut fitting, &given);
     }
     keep_best(&mut fitting, |of| !of.function.parameters.iter().any(|parameter| parameter.is_variadic));
-    match fitting.pop() {
-        Some((candidate, instance)) if fitting.is_empty() => Choice::One(candidate, instance),
-        _ => Choice::Several,
+    match <[_; 1]>::try_from(fitting) {
+        Ok([(candidate, instance)]) => Choice::One(candidate, instance),
+        Err(several) => Choice::Several(several),
     }
 }
 
@@ -187,12 +188,12 @@ impl<'a> Candidate<'a> {
             Casts::Strict => is_implicit(from, to),
             Casts::Lenient => is_allowed(from, to, Context::Implicit),
         };
-        // A text and an integer both convert to a regclass, but that gives them no operator.
+        // An integer converts to a regclass and to a numeric, but that gives it no operator with a text.
+        let is_absent = |wanted: &Type| arguments.values.iter().all(|value| value.of != *wanted);
+        let mut declared = (0..self.places.len()).filter_map(|at| self.declared(at));
         if self.function.is_extension
             && self.function.is_operator()
-            && self
-                .declared(0)
-                .is_some_and(|wanted| wanted.is_oid() && arguments.values.iter().all(|of| of.of != *wanted))
+            && declared.any(|wanted| (wanted.is_oid() || *wanted == Type::Numeric) && is_absent(wanted))
         {
             return None;
         }
@@ -211,7 +212,10 @@ impl<'a> Candidate<'a> {
                 Pattern::NonArray if of.element().is_some() => return None,
                 Pattern::Enum if !matches!(element, Type::Enum(_)) => return None,
                 Pattern::Element | Pattern::NonArray | Pattern::Enum => element.clone(),
-                Pattern::Array if element == Type::Unknown => return None,
+                Pattern::Array if element == Type::Unknown => {
+                    let is_null = casts == Casts::Lenient && arguments.values[at].is_null();
+                    is_null.then(|| Type::Text.array())?
+                }
                 Pattern::Array => element.clone().array(),
                 Pattern::Compatible => compatible.clone(),
                 Pattern::CompatibleArray => compatible.clone().array(),

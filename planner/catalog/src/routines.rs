@@ -4,5 +4,6 @@
 
 pub mod datum;
 pub mod callee;
+mod dimension_calls;
 pub mod lookup;
 pub mod function;

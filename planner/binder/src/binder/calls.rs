@@ -82,7 +82,10 @@ impl Binder<'_> {
                     }
                     return self.apply(&candidate, instance, arguments);
                 }
-                Choice::Several => {
+                Choice::Several(several) => {
+                    if let Some(call) = self.first_readable(several, &arguments) {
+                        return Ok(call);
+                    }
                     is_ambiguous = true;
                     break;
                 }
@@ -101,6 +104,18 @@ impl Binder<'_> {
             return Ok(cast);
         }
         Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
+    }
+
+    /// PostgreSQL refuses a call that is not unique. Released versions took the first built-in overload that can read
+    /// its literals.
+    pub(super) fn first_readable(
+        &mut self,
+        several: Vec<(Candidate<'_>, Instance)>,
+        given: &Arguments,
+    ) -> Option<Expr> {
+        several.into_iter().filter(|(of, _)| of.function.schema.is_none()).find_map(|(candidate, instance)| {
+            self.apply(&candidate, instance, given.clone()).ok().filter(|call| call.of != Type::Unknown)
+        })
     }
 
     /// The built-in procedure of a CALL.

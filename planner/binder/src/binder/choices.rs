@@ -26,7 +26,7 @@ impl Binder<'_> {
         self.conditions_of(&mut case)?;
         // PostgreSQL looks at ELSE first.
         let results = case.otherwise.iter_mut().chain(case.branches.iter_mut().map(|(_, result)| result));
-        let common = self.unify(&mut results.collect::<Vec<_>>(), "CASE")?;
+        let common = self.unify_with_texts(&mut results.collect::<Vec<_>>(), "CASE", true)?;
         Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Case(Box::new(case)), common.of) })
     }
 
@@ -67,12 +67,16 @@ impl Binder<'_> {
         if choice == Choice::NullIf {
             return self.null_if(values);
         }
-        let common = self.unify(&mut values.iter_mut().collect::<Vec<_>>(), construct)?;
+        let common = self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), construct, false)?;
         Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Choice(choice, values), common.of) })
     }
 
     /// The result has the type in which the operator `=` takes the first value.
-    fn null_if(&mut self, values: Vec<Expr>) -> Result<Expr> {
+    fn null_if(&mut self, mut values: Vec<Expr>) -> Result<Expr> {
+        if compared_as("=", &values[0], &values[1]).is_err() {
+            // Without a common type, the operator's error follows.
+            let _ = self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), "NULLIF", false);
+        }
         let Node::Call(call) = self.operator("=", values)?.node else { return Err(syntax("NULLIF needs two values")) };
         let (of, typmod) = (call.arguments[0].of.clone(), call.arguments[0].typmod);
         Ok(Expr { typmod, ..Expr::new(Node::Choice(Choice::NullIf, call.arguments), of) })

@@ -6,8 +6,8 @@ use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 use super::{Binder, Parameter, Purpose};
 use crate::Result;
 use crate::casts::{Context, common_type, is_allowed};
-use crate::tree::{Expr, Node, Query};
-use crate::types::{Field, Type, Typmod};
+use crate::tree::{Expr, Node, Query, Source};
+use crate::types::{Category, Field, Type, Typmod};
 
 impl Binder<'_> {
     /// Converts a value by a cast that is known to exist. A literal is read as the type, a parameter takes it.
@@ -101,6 +101,28 @@ impl Binder<'_> {
         Ok(common)
     }
 
+    /// Like [`Self::unify`]. In released versions texts may also meet values of another type, and are read as that.
+    /// With `spells_numbers`, numbers become texts instead.
+    pub(super) fn unify_with_texts(
+        &mut self,
+        values: &mut [&mut Expr],
+        construct: &str,
+        spells_numbers: bool,
+    ) -> Result<Field> {
+        let types = || values.iter().map(|value| &value.of);
+        if common_type(types()).is_err()
+            && let Ok(other) = common_type(types().filter(|of| !of.is_string()))
+            && !matches!(other.category(), Category::Array | Category::Composite)
+        {
+            let is_spelled = other == Type::Jsonb || (spells_numbers && other.category() == Category::Number);
+            let to = if is_spelled { Type::Text } else { other };
+            for value in values.iter_mut() {
+                **value = self.convert(value.clone(), &to, None, Context::Explicit)?;
+            }
+        }
+        self.unify(values, construct)
+    }
+
     /// Gives the unknown columns of a query a type: that of `wanted` at their position, or else text.
     pub(super) fn settle(&mut self, query: &mut Query, wanted: &dyn Fn(usize) -> Option<Type>) -> Result<()> {
         for (position, target) in query.targets.iter_mut().enumerate().filter(|(_, target)| has_unknown(&target.of)) {
@@ -115,9 +137,12 @@ impl Binder<'_> {
 
     /// Checks the assignments of a query's columns, and reads its literals as their columns' types.
     pub(super) fn assigned(&mut self, mut query: Query, purpose: Purpose<'_>) -> Result<Query> {
-        let targets = query.targets[..query.names.len()].iter_mut().skip(purpose.first);
-        for (target, column) in targets.zip(purpose.columns) {
-            if !is_allowed(&target.of, &column.of, Context::Assignment) {
+        for (position, column) in (purpose.first..query.names.len()).zip(purpose.columns) {
+            // Released versions leave a NULL without a type where PostgreSQL makes it a text.
+            let is_null =
+                query.targets[position].of == Type::Text && is_always_null(&query.targets[position], &[&query]);
+            let target = &mut query.targets[position];
+            if !is_null && !is_allowed(&target.of, &column.of, Context::Assignment) {
                 let (name, wanted, given) = (&column.name, &column.of, &target.of);
                 let message = format!("column \"{name}\" is of type {wanted} but expression is of type {given}");
                 let hint = "You will need to rewrite or cast the expression.";
@@ -142,7 +167,10 @@ pub(super) fn common_field(values: &[&Expr], construct: &str) -> Result<Field> {
     })?;
     let mut typmods =
         values.iter().filter(|value| !value.is_null()).map(|value| value.typmod.filter(|_| value.of == of));
-    let typmod = typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first)));
+    let typmod = match of {
+        Type::Char => longest(values),
+        _ => typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first))),
+    };
     Ok(Field { typmod, ..known_field(&Field::new("", of)) })
 }
 
@@ -157,4 +185,38 @@ fn known_field(field: &Field) -> Field {
         other => other.clone(),
     };
     Field { of, ..field.clone() }
+}
+
+/// Values of char(n) are held without their padding, so a choice among them needs a length to be padded to.
+fn longest(values: &[&Expr]) -> Option<Typmod> {
+    let length = |value: &&Expr| match (&value.node, value.typmod) {
+        (Node::Literal(text), _) => u32::try_from(text.as_ref().map_or(0, |text| text.chars().count())).ok(),
+        (_, Some(Typmod::Length(length))) => Some(length),
+        _ => None,
+    };
+    values.iter().map(length).collect::<Option<Vec<_>>>()?.into_iter().max().map(Typmod::Length)
+}
+
+/// Whether an expression of the last of these nested queries is a bare NULL, also by way of its relations.
+fn is_always_null(value: &Expr, queries: &[&Query]) -> bool {
+    let (Node::Column(column), Some(query)) = (&value.node, queries.last()) else { return value.is_null() };
+    let of = |inner: &Query, around: &[&Query]| {
+        is_always_null(&inner.targets[column.position], &[around, &[inner]].concat())
+    };
+    match &query
+        .relations
+        .get(column.relation)
+        .filter(|found| column.up == 0 && column.position < found.columns.len())
+        .map(|found| &found.source)
+    {
+        Some(Source::Query(inner)) => of(inner, queries),
+        Some(Source::Set(set)) => set.inputs.iter().all(|input| of(input, queries)),
+        Some(Source::Values(rows)) => rows.iter().all(|row| row[column.position].is_null()),
+        Some(Source::Cte { up, index }) => {
+            let around = &queries[..queries.len().saturating_sub(*up)];
+            let cte = around.last().and_then(|owner| owner.ctes.get(*index));
+            cte.is_some_and(|cte| cte.step.is_none() && of(&cte.query, around))
+        }
+        _ => false,
+    }
 }

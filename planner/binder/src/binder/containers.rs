@@ -4,9 +4,7 @@ use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
-use meridian_proto::sqlstate::{
-    AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, INDETERMINATE_DATATYPE, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE,
-};
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 
 use super::Binder;
 use super::errors::{foreign_syntax, place_of};
@@ -33,11 +31,9 @@ impl Binder<'_> {
         }
         let common = match element {
             Some(element) if values.is_empty() => element.clone(),
-            None if values.is_empty() => {
-                return Err(SqlError::new(INDETERMINATE_DATATYPE, "cannot determine type of empty array")
-                    .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
-            }
-            _ => self.unify(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY")?,
+            // PostgreSQL wants a cast here. Released versions take the type from the context.
+            None if values.is_empty() => return Ok(super::literals::literal("{}")),
+            _ => self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY", false)?,
         };
         let typmod = element.map_or(common.typmod, |element| element.typmod);
         Ok(Expr { typmod, ..Expr::new(Node::Array(values), common.of.array()) })

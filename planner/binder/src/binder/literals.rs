@@ -35,7 +35,7 @@ pub(super) fn integer(number: i32) -> Expr {
 impl Binder<'_> {
     pub(super) fn value(&mut self, value: &Value) -> Result<Expr> {
         Ok(match value {
-            Value::Number(digits, _) => self.number(digits)?,
+            Value::Number(digits, _) => self.number(&digits.replace('_', ""))?,
             Value::SingleQuotedString(text)
             | Value::EscapedStringLiteral(text)
             | Value::UnicodeStringLiteral(text)

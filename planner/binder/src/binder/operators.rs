@@ -157,8 +157,10 @@ fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, I
     };
     match choice {
         Choice::One(candidate, instance) => Ok((candidate, instance)),
+        // Any operator gives NULL for these.
+        Choice::Several(mut several) if arguments.values.iter().all(Expr::is_null) => Ok(several.remove(0)),
         _ if MISSING.contains(&symbol) => Err(SqlError::unsupported(format!("operator {symbol} is not supported"))),
-        choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several))),
+        choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several(_)))),
     }
 }
 

@@ -10,7 +10,7 @@ use super::clause::Clause;
 use super::errors::{foreign_syntax, place_of, syntax};
 use super::literals::integer;
 use crate::Result;
-use crate::tree::{Distinct, Expr, Order};
+use crate::tree::{Distinct, Expr, Node, Order};
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -111,6 +111,14 @@ impl Binder<'_> {
                 }
                 for key in keys {
                     sorted.extend((!sorted.contains(&key)).then_some(key));
+                }
+                let mut others = query.targets.iter().enumerate().filter(|(at, _)| !sorted.contains(at));
+                if others
+                    .any(|(_, target)| target.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Set(_))))
+                {
+                    return Err(SqlError::unsupported(
+                        "set-returning functions beside the keys of DISTINCT ON are not supported",
+                    ));
                 }
                 Distinct::On(sorted)
             }

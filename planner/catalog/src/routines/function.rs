@@ -23,6 +23,7 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, NULL_VAL
 
 use super::callee::{Callee, Candidate, Declared};
 use super::datum::{Datum, Type};
+use super::dimension_calls::WIDTH;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
@@ -106,7 +107,10 @@ pub fn is_user_function(function: &ScalarUDF) -> bool {
 pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     let parameters = callee.passed().map(|(place, parameter)| Parameter {
         name: parameter.name.clone(),
-        of: Pattern::Exact(bound_type(&callee.types[place], enums)),
+        of: match parameter.name.as_deref() {
+            Some(WIDTH) if callee.oid == 0 => Pattern::Any,
+            _ => Pattern::Exact(bound_type(&callee.types[place], enums)),
+        },
         absent: if parameter.default.is_some() { Absent::Omitted } else { Absent::Refused },
         is_variadic: false,
     });

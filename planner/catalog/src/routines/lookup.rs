@@ -22,6 +22,7 @@ use meridian_proto::{SqlType, TableId};
 
 use super::callee::{Callee, Candidate, Declared, no_routine};
 use super::datum::{Fields, Type};
+use super::dimension_calls;
 use crate::actor::{Actor, denied};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -32,7 +33,9 @@ pub const INTERNAL: &str = "internal";
 impl StatementCatalog {
     /// Whether any schema has a routine of this name.
     pub fn has_routine(&self, name: &str) -> bool {
-        name == DISTRIBUTED_EXEC || self.overlay.objects_of(&self.view).any(|object| is_routine(object, name))
+        name == DISTRIBUTED_EXEC
+            || dimension_calls::NAMES.contains(&name)
+            || self.overlay.objects_of(&self.view).any(|object| is_routine(object, name))
     }
 
     /// The routines of a name. One in an earlier schema hides those with the same types.
@@ -129,6 +132,12 @@ impl StatementCatalog {
     pub(crate) fn callees(&self, name: &Name, is_procedure: bool) -> Result<Vec<Arc<Callee>>, SqlError> {
         if name.name == DISTRIBUTED_EXEC && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) {
             return Ok(vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]);
+        }
+        if dimension_calls::NAMES.contains(&name.name.as_str())
+            && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC)
+        {
+            let texts = dimension_calls::definitions(&name.name).into_iter();
+            return texts.map(|text| Ok(Arc::new(self.resolve_types(0, Routine::parse(&text)?)?))).collect();
         }
         self.routines(name).iter().map(|object| self.callee(object)).collect()
     }

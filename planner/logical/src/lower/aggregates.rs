@@ -135,6 +135,14 @@ impl Lowering<'_> {
                 let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.kernel("jsonb_object_of", lists)
             }
+            Special::StringAgg if *of == Type::Bytea => {
+                let hex = values.into_iter().map(|value| self.kernel("encode", vec![value, Value::constant("hex")]));
+                let digits = pair(hex.collect::<Result<_>>()?)?;
+                let clauses =
+                    Clauses { order: if clauses.is_distinct { Vec::new() } else { clauses.order.clone() }, ..clauses };
+                let joined = self.string_agg(sink, digits, clauses)?;
+                self.kernel("decode", vec![joined, Value::constant("hex")])
+            }
             Special::StringAgg => self.string_agg(sink, pair(values)?, clauses),
             Special::Lag | Special::Lead | Special::NthValue => self.other_row(sink, special, values, &clauses),
             _ => self.deviation(sink, special, values.remove(0), of, &clauses),

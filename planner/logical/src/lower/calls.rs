@@ -6,7 +6,7 @@ use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_binder::registry::{Handle, Implementation, Kind, Pattern, Special};
+use meridian_planner_binder::registry::{Absent, Handle, Implementation, Kind, Pattern, Special};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{Field, Type};
 use meridian_planner_syntax::calls::hidden_name;
@@ -21,6 +21,8 @@ use super::{Frame, Lowering, Result, Value, lost};
 const RECORD: u32 = 2249;
 const RECORDS: u32 = 2287;
 const UNKNOWN: u32 = 705;
+/// Most digits behind the point for which a rounded decimal stays a decimal.
+const SCALE_MAX: i32 = 18;
 
 impl Lowering<'_> {
     pub(super) fn call(&mut self, call: &Call, result: &Type) -> Result<Value> {
@@ -46,7 +48,13 @@ impl Lowering<'_> {
             }
             // The scale of a numeric result may follow from a constant.
             Implementation::Kernel(name) if *result == Type::Numeric => {
-                let values = values.into_iter().map(|value| self.folded(value)).collect();
+                let mut values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+                if let [number, digits] = values.as_mut_slice()
+                    && digits.data_type == DataType::Int32
+                    && !matches!(digits.literal(), Some(ScalarValue::Int32(None | Some(..=SCALE_MAX))))
+                {
+                    *number = self.represent(number.clone(), &UNLIMITED)?;
+                }
                 self.kernel(name, values)?
             }
             Implementation::Kernel(name) => self.kernel(name, values)?,
@@ -123,6 +131,12 @@ impl Lowering<'_> {
                     self.arithmetic(op, left, right, result)
                 }
                 _ if *result == Type::Bool => Ok(matched(op, padded(left, typed(0)), right)),
+                // A smallint is shifted as an integer, and keeps the low bits.
+                Special::ShiftLeft | Special::ShiftRight if *result == Type::Int2 => {
+                    let shifted = left.arrow_cast(&DataType::Int32).with(op, right);
+                    let high = shifted.with(Operator::BitwiseShiftLeft, Value::constant(16));
+                    Ok(high.with(Operator::BitwiseShiftRight, Value::constant(16)))
+                }
                 _ => {
                     let right = right.arrow_cast(&left.data_type);
                     Ok(left.with(op, right))
@@ -137,7 +151,11 @@ impl Lowering<'_> {
             Special::Padded => self.kernel(&call.function.name, vec![padded(values.remove(0), typed(0))]),
             Special::WithTexts => {
                 let texts = values.into_iter().enumerate().map(|(at, value)| self.output(value, typed(at)));
-                let texts = texts.collect::<Result<_>>()?;
+                let mut texts = texts.collect::<Result<Vec<_>>>()?;
+                // VARIADIC may spread an empty array, and NULLs are skipped.
+                if call.function.parameters.get(texts.len()).is_some_and(|rest| rest.absent == Absent::Refused) {
+                    texts.push(Value::null(&DataType::Utf8)?);
+                }
                 self.kernel(&call.function.name, texts)
             }
             Special::JoinArray => {

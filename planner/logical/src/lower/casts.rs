@@ -37,6 +37,8 @@ impl Lowering<'_> {
                 return self.cast_number(number, to);
             }
             (other, _) if *other == Unknown || value.data_type == DataType::Utf8 => return self.input(value, to),
+            (_, Jsonb) => return self.cast(value, from, Typed::TEXT).and_then(|text| self.input(text, to)),
+            (_, Type::Array(_)) => self.kernel("make_array", vec![value])?,
             (Timestamptz, Timestamp | Date | Time) => {
                 let local = self.in_zone(value)?;
                 return self.cast(local, Typed::plain(&Timestamp), to);

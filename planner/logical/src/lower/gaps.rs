@@ -19,7 +19,7 @@ use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan};
 use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Pattern, Special};
+use meridian_planner_binder::registry::Special;
 use meridian_planner_binder::tree::{self, Call, Groups, Node, Query};
 use meridian_planner_binder::types::{Category, Type};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;

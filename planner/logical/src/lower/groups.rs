@@ -21,7 +21,7 @@ impl Lowering<'_> {
         let mut input = self.expand_sets(input, query, groups.keys.iter().chain(aggregated))?;
         let gaps = self.gaps(query, groups, &input)?;
         let mut values = self.values(&groups.keys)?;
-        if values.iter().any(|value| value.expr.is_volatile()) {
+        if values.iter().any(|value| value.expr.is_volatile() || value.expr.contains_outer()) {
             Rows { plan: input, columns: values } = self.extend(input, "key", values)?;
         }
         let mut orders = query.aggregates.iter().map(|aggregate| &aggregate.order).filter(|order| !order.is_empty());

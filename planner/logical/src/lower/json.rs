@@ -68,6 +68,9 @@ impl Lowering<'_> {
         let Type::Record(record) = of else {
             return Err(SqlError::new(DATATYPE_MISMATCH, "the first argument must be a row type"));
         };
+        if record.fields.is_empty() {
+            return Err(SqlError::unsupported("could not determine row type for a record without fields"));
+        }
         self.once(json, |lowering, json| lowering.populate(&json, base.filter(|base| !base.is_null()), record))
     }
 

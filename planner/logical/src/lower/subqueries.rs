@@ -18,6 +18,7 @@ use super::value::Typed;
 use super::{Lowering, Result, Rows, Value};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
+use crate::rules::sorted_inputs::keep_order;
 
 impl Lowering<'_> {
     pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
@@ -38,7 +39,7 @@ impl Lowering<'_> {
                 let array =
                     self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
                 let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
-                let gathered = scalar(self.project(plan, vec![("array", array)])?);
+                let gathered = scalar(self.project(keep_order(plan)?, vec![("array", array)])?);
                 self.invoke(&or_empty(), vec![gathered])
             }
             Sublink::Quantified { values, comparison, is_all } => {

@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::time::US_PER_DAY;
 
+use super::constraints::columns_in;
 use crate::name::Name;
 use crate::statement::{ChunkInterval, ComputedCall, HypertableCall, Partitioning, SpaceCall, Statement};
 
@@ -42,7 +43,10 @@ const GENERALIZED_DIMENSION: [&str; 3] = ["hypertable", "dimension", "if_not_exi
 const PARTITIONS: [&str; 3] = ["hypertable", "number_partitions", "dimension_name"];
 const GENERALIZED: [&str; 5] = ["relation", "dimension", "create_default_indexes", "if_not_exists", "migrate_data"];
 
-/// The hypertable call that a query consists of; `None` for any other query.
+/// The columns of all results.
+const RESULT: [&str; 6] = ["hypertable_id", "dimension_id", "schema_name", "table_name", "column_name", "created"];
+
+/// The hypertable call that a query consists of; `None` for any other query, in which it is an ordinary function.
 pub(crate) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError>> {
     let (function, selected) = sole_function(query)?;
     let name = match plain_name(&function)?.as_str() {
@@ -59,6 +63,10 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
     });
     let mut query = query.clone();
     let created = if selected.is_some() { reduce_to_guard(&mut query) } else { None };
+    let guard = query.body.as_select().and_then(|select| select.selection.as_ref()).filter(|_| selected.is_some());
+    if guard.is_some_and(|guard| columns_in(guard).iter().any(|name| RESULT.contains(&name.as_str()))) {
+        return None;
+    }
     let rows = for_each_row(&query, &computed);
     let call = ComputedCall {
         is_repeated: rows.is_some() && query.body.as_select().is_some_and(|select| !select.from.is_empty()),
@@ -165,8 +173,10 @@ fn sole_function(query: &ast::Query) -> Option<(Function, Option<Vec<String>>)> 
             ],
             _,
         ) => Some((call.clone(), None)),
-        (items, [from]) if from.joins.is_empty() => match &from.relation {
-            TableFactor::Table { name, args: Some(args), .. } => {
+        (items @ [_, ..], [from]) if from.joins.is_empty() => match &from.relation {
+            TableFactor::Table { name, args: Some(args), alias, with_ordinality: false, .. }
+                if alias.as_ref().is_none_or(|alias| alias.columns.is_empty()) =>
+            {
                 let list =
                     ast::FunctionArgumentList { duplicate_treatment: None, args: args.args.clone(), clauses: vec![] };
                 let function = Function {

@@ -133,3 +133,27 @@ SELECT count(*) FROM timescaledb_information.job_stats WHERE total_runs > 0;
 --> 0
 SELECT timescaledb_post_restore();
 --> t
+
+-- The functions that partition a table stand wherever a function may.
+CREATE TABLE o1 (time timestamptz NOT NULL, k int);
+CREATE TABLE o2 (time bigint NOT NULL, k int);
+CREATE TABLE o3 (time timestamptz NOT NULL, k int);
+SELECT table_name AS name, created::text FROM create_hypertable('o1', 'time', chunk_time_interval => interval '1 day');
+--> o1|true
+SELECT count(*) FROM create_hypertable('o1', 'time', if_not_exists => true) WHERE table_name = 'o1' AND NOT created;
+--> 1
+SELECT (create_hypertable('o2', by_range('time', 1000))).created, 1;
+--> t|1
+SELECT d.column_name, d.created::text FROM add_dimension('o2', 'k', 4) d;
+--> k|true
+SELECT CASE WHEN k > 1 THEN (create_hypertable('o3', 'time')).created ELSE false END FROM (VALUES (1)) x(k);
+--> f
+SELECT hypertable_name, column_name, coalesce(time_interval::text, integer_interval::text, num_partitions::text)
+FROM timescaledb_information.dimensions WHERE hypertable_name LIKE 'o_' ORDER BY 1, 2;
+--> o1|time|1 day; o2|k|4; o2|time|1000
+SELECT created::text FROM create_hypertable('o3', 'nothing');
+--> error 42703
+CREATE FUNCTION cutoff() RETURNS timestamptz STABLE RETURN now();
+SELECT count(*) FROM timescaledb_information.hypertables h, drop_chunks(h.hypertable_name, older_than => cutoff())
+WHERE h.hypertable_name = 'o1';
+--> 0
