@@ -48,6 +48,9 @@ pub(crate) use self::value::Value;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::relations::Relations;
 
+/// Longest name that a column keeps above its operator. DataFusion names a key of a group after its whole expression.
+const NAME_BYTES_MAX: usize = 128;
+
 type Result<T> = std::result::Result<T, SqlError>;
 
 /// The facts about a statement that its plan depends on.
@@ -198,7 +201,9 @@ impl<'a> Lowering<'a> {
         let (mut items, mut columns, mut names) = (Vec::new(), Vec::new(), HashSet::new());
         for (label, value) in values {
             let (item, column) = match &value.expr {
-                Expr::Column(column) if names.insert(column.name.clone()) => (value.expr.clone(), value),
+                Expr::Column(column) if column.name.len() <= NAME_BYTES_MAX && names.insert(column.name.clone()) => {
+                    (value.expr.clone(), value)
+                }
                 _ => self.named(label, value),
             };
             items.push(item);

@@ -9,6 +9,7 @@ pub(crate) mod dependencies;
 mod group_conditions;
 pub(crate) mod multisets;
 pub(crate) mod null_keys;
+mod late_projections;
 pub(crate) mod optimizer;
 pub(crate) mod guards;
 pub(crate) mod lateral_sets;

@@ -71,7 +71,7 @@ async fn what_nests_too_deep_is_refused_soon() {
         nested("NOT (", "true", ")", 200),
         nested("", "n", " + 1", 400),
         nested("", "n", "::text || 'a'", 400),
-        format!("SELECT {}true{}", "n IN (SELECT n FROM h WHERE ".repeat(30), ")".repeat(30)),
+        format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(30), ")".repeat(30)),
     ] {
         let begin = Instant::now();
         assert_eq!(sql.fail(&statement).await.0, "54001", "{statement:.80}");

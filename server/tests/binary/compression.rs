@@ -332,7 +332,7 @@ async fn chunks_are_named_in_every_form_and_mistakes_have_postgresqls_errors() {
         (
             format!("SELECT compress_chunk('{chunk}', nothing => true)"),
             "42883",
-            "function compress_chunk(unknown, unknown) does not exist".to_owned(),
+            "function compress_chunk(unknown, nothing => boolean) does not exist".to_owned(),
         ),
         (format!("SELECT decompress_chunk('{chunk}')"), "55000", format!("chunk \"{name}\" is not compressed")),
         (

@@ -1,30 +1,21 @@
-//! A value with the SQL type that was declared for its query's column.
+//! A value without the metadata of its field. DataFusion compares the fields of a recursion's terms with theirs.
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::{Column, Result, internal_err};
+use arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, LogicalPlanBuilder, RecursiveQuery, ReturnFieldArgs, ScalarFunctionArgs,
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::properties::Properties;
-use meridian_proto::SqlType;
 
 /// The query with the same fields in both terms.
 pub(crate) fn same_fields(query: RecursiveQuery) -> Result<LogicalPlan> {
     let schema = Arc::clone(query.static_term.schema());
     let of_term = |term: &Arc<LogicalPlan>| -> Result<Arc<LogicalPlan>> {
-        let column = |index: usize| {
-            let (declared, name) = (schema.field(index), schema.field(index).name());
-            let (qualifier, field) = term.schema().qualified_field(index);
-            let column = Expr::Column(Column::from((qualifier, field)));
-            match SqlType::of_field(declared).filter(|sql_type| sql_type.arrow() == *field.data_type()) {
-                Some(sql_type) => typed(column, sql_type).alias(name),
-                None => column.alias(name),
-            }
-        };
-        let columns: Vec<_> = (0..schema.fields().len()).map(column).collect();
+        let columns = term.schema().columns().into_iter().zip(schema.fields());
+        let columns: Vec<_> = columns.map(|(column, field)| typed(Expr::Column(column)).alias(field.name())).collect();
         Ok(Arc::new(LogicalPlanBuilder::from(Arc::clone(term)).project(columns)?.build()?))
     };
     let (static_term, recursive_term) = (of_term(&query.static_term)?, of_term(&query.recursive_term)?);
@@ -32,14 +23,13 @@ pub(crate) fn same_fields(query: RecursiveQuery) -> Result<LogicalPlan> {
     Ok(LogicalPlan::RecursiveQuery(query))
 }
 
-/// Returns the value unchanged. Only its field changes: it has the type `sql_type` and is nullable.
-fn typed(value: Expr, sql_type: SqlType) -> Expr {
-    ScalarUDF::from(Typed { sql_type, signature: Signature::any(1, Volatility::Immutable) }).call(vec![value])
+/// Returns the value unchanged. Only its field changes: it is nullable, and has nothing but its Arrow type.
+fn typed(value: Expr) -> Expr {
+    ScalarUDF::from(Typed { signature: Signature::any(1, Volatility::Immutable) }).call(vec![value])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Typed {
-    sql_type: SqlType,
     signature: Signature,
 }
 
@@ -62,12 +52,12 @@ impl ScalarUDFImpl for Typed {
         &self.signature
     }
 
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(self.sql_type.arrow())
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        Ok(types[0].clone())
     }
 
-    fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(Arc::new(self.sql_type.field(self.name(), true)))
+    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
+        Ok(Arc::new(Field::new(self.name(), args.arg_fields[0].data_type().clone(), true)))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

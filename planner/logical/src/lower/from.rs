@@ -80,7 +80,9 @@ impl Lowering<'_> {
     /// Filters by the conditions that read only these relations, and that may be checked twice.
     fn passing(&mut self, plan: LogicalPlan, conditions: &[&tree::Expr], relations: &[usize]) -> Result<LogicalPlan> {
         let mut is_other = |part: &tree::Expr, depth: usize| matches!(part.node, Node::Column(column) if column.up == depth && !relations.contains(&column.relation));
-        let own = conditions.iter().filter(|term| term.volatility() < Volatility::Volatile && !term.any(&mut is_other));
+        let own = conditions
+            .iter()
+            .filter(|term| is_guard(term) || (term.volatility() < Volatility::Volatile && !term.any(&mut is_other)));
         let own: Vec<Expr> = self.values(own.copied().collect::<Vec<_>>())?.into_iter().map(|term| term.expr).collect();
         if own.is_empty() { Ok(plan) } else { filtered(plan, joined(own, Operator::And)) }
     }
@@ -171,6 +173,22 @@ impl Lowering<'_> {
         }
         self.project(plan, converted)
     }
+}
+
+/// Whether PostgreSQL checks a condition once, before it reads FROM. A subquery in it may be volatile.
+fn is_guard(term: &tree::Expr) -> bool {
+    let mut is_volatile = |part: &tree::Expr, depth: usize| {
+        depth == 0 && matches!(&part.node, Node::Call(call) if call.function.volatility >= Volatility::Volatile)
+    };
+    !term.reads_level(0) && !term.any(&mut is_volatile)
+}
+
+/// The terms of WHERE that remain after FROM. A function with effects may change the answer to its own guard.
+pub(super) fn after_from<'q>(query: &Query, mut terms: Vec<&'q tree::Expr>) -> Vec<&'q tree::Expr> {
+    if let [only @ Relation { source: Source::Functions { .. }, .. }] = query.relations.as_slice() {
+        terms.retain(|term| !has_effects(only) || !is_guard(term));
+    }
+    terms
 }
 
 fn has_effects(relation: &Relation) -> bool {

@@ -3,15 +3,18 @@
 
 use std::sync::Arc;
 
+use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::{self, Distinct, Order, Query};
 use meridian_planner_binder::types::Type;
 
 use super::ctes::with_ctes;
+use super::from::after_from;
 use super::keys::Use;
 use super::limits::sorted;
 use super::sets::has_set;
+use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
 use crate::rules::sorted_inputs::keep_sort;
 
@@ -34,8 +37,9 @@ impl Lowering<'_> {
     fn before_targets(&mut self, query: &Query) -> Result<Rows> {
         let terms: Vec<_> = query.condition.iter().flat_map(tree::Expr::terms).collect();
         let mut plan = query.from.as_ref().map_or_else(|| Ok(one_row()), |from| self.from(query, from, &terms))?;
-        if let Some(condition) = &query.condition {
-            plan = filtered(plan, self.value(condition)?.expr)?;
+        let terms = self.values(after_from(query, terms))?;
+        if !terms.is_empty() {
+            plan = filtered(plan, joined(terms.into_iter().map(|term| term.expr).collect(), Operator::And))?;
         }
         let mut keys = Vec::new();
         if let Some(groups) = &query.groups {

@@ -10,6 +10,7 @@ use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::errors::external;
@@ -17,9 +18,11 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
+use super::late_projections::computes_earlier;
 use super::null_keys::StrictKeys;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
+type Plan = Arc<dyn ExecutionPlan>;
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -75,10 +78,14 @@ impl OptimizerRule for Checked<Rule> {
 }
 
 impl Checked<PhysicalRule> {
-    fn applies_to(&self, plan: &dyn ExecutionPlan) -> Result<bool> {
+    fn run(&self, plan: Plan, optimize: impl FnOnce(Plan) -> Result<Plan>) -> Result<Plan> {
         interruptible(|| Ok(())).map_err(external)?;
         let rule: &dyn std::any::Any = self.0.as_ref();
-        Ok(!rule.is::<FilterPushdown>() || !multiplies_conditions(plan))
+        if rule.is::<FilterPushdown>() && multiplies_conditions(plan.as_ref()) {
+            return Ok(plan);
+        }
+        let optimized = optimize(Arc::clone(&plan))?;
+        Ok(if rule.is::<ProjectionPushdown>() && computes_earlier(&plan, &optimized) { plan } else { optimized })
     }
 }
 
@@ -92,7 +99,7 @@ impl PhysicalOptimizerRule for Checked<PhysicalRule> {
     }
 
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        if self.applies_to(plan.as_ref())? { self.0.optimize(plan, config) } else { Ok(plan) }
+        self.run(plan, |plan| self.0.optimize(plan, config))
     }
 
     fn optimize_with_context(
@@ -100,6 +107,6 @@ impl PhysicalOptimizerRule for Checked<PhysicalRule> {
         plan: Arc<dyn ExecutionPlan>,
         context: &dyn PhysicalOptimizerContext,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        if self.applies_to(plan.as_ref())? { self.0.optimize_with_context(plan, context) } else { Ok(plan) }
+        self.run(plan, |plan| self.0.optimize_with_context(plan, context))
     }
 }

@@ -41,8 +41,7 @@ SELECT drop_chunks(name::regclass, older_than => age) LIKE '%chunk' FROM keep WH
 --> t
 SELECT drop_chunks(name, 5) FROM keep;
 --> error 22023
-SELECT * FROM keep, drop_chunks(name, age);
---> error 0A000
+SELECT * FROM keep, drop_chunks(name, age) WHERE name = 'other';
 SELECT drop_chunks('raw', INTERVAL '1 day') FROM keep WHERE name = 'other';
 SELECT age, count(chunk_name), min(total_bytes) > 0 FROM keep, LATERAL chunks_detailed_size(name) GROUP BY 1 ORDER BY 1;
 --> 30 days|2|t; 80 days|2|t

@@ -28,7 +28,8 @@ SELECT DISTINCT integer_interval FROM timescaledb_information.dimensions;
 SELECT CASE WHEN count > 100 THEN (SELECT count(*) FROM drop_chunks('m', 60)) END FROM state;
 --> error 0A000
 SELECT * FROM drop_chunks('m', 60) WHERE (SELECT count > 100 FROM state);
---> error 0A000
+TABLE state;
+--> 12|12|6
 SELECT start, drop_chunks('m', start) FROM chunks ORDER BY start LIMIT 1;
 --> error 0A000
 SELECT drop_chunks('m', start) FROM (SELECT start FROM chunks ORDER BY start LIMIT 1) oldest;

@@ -62,6 +62,7 @@ CREATE SEQUENCE drawn;
 SELECT count(*) FROM (SELECT nextval('drawn') FROM generate_series(1, 5)) x;
 SELECT CASE WHEN id > 5 THEN nextval('drawn') END FROM readings;
 SELECT currval('drawn');
+SELECT id, 1 / length(site) / (id - 1) FROM devices WHERE id = 2 ORDER BY id;
 SELECT ARRAY(SELECT id FROM (SELECT id FROM readings ORDER BY id DESC) s);
 SELECT id, unnest(ARRAY['x', 'y', 'z', 'u', 'v', 'w']) FROM readings ORDER BY id LIMIT 5;
 

@@ -1,0 +1,23 @@
+//! DataFusion moves a narrow projection below a filter, also one that computes. `SELECT id, a / b FROM t WHERE id = 2`
+//! would then divide in the rows that WHERE removes.
+
+use std::sync::Arc;
+
+use datafusion::physical_expr::expressions::{Column, Literal};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::projection::ProjectionExec;
+
+/// Whether a rule has moved a computation below a filter.
+pub(crate) fn computes_earlier(before: &Arc<dyn ExecutionPlan>, after: &Arc<dyn ExecutionPlan>) -> bool {
+    !Arc::ptr_eq(before, after) && filters_above_computations(after, 0) > filters_above_computations(before, 0)
+}
+
+fn filters_above_computations(plan: &Arc<dyn ExecutionPlan>, filters: usize) -> usize {
+    let computed = plan.downcast_ref::<ProjectionExec>().map_or(0, |projection| {
+        projection.expr().iter().filter(|item| !item.expr.is::<Column>() && !item.expr.is::<Literal>()).count()
+    });
+    let below = filters + usize::from(plan.is::<FilterExec>());
+    let of_inputs = || plan.children().into_iter().map(|input| filters_above_computations(input, below)).sum::<usize>();
+    filters * computed + meridian_planner_binder::deeper(of_inputs)
+}
