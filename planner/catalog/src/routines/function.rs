@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, NULL_VAL
 
 use super::callee::{Callee, Candidate, Declared};
 use super::datum::{Datum, Type};
-use super::dimension_calls::WIDTH;
+use super::dimension_calls::{NAMES, WIDTH};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
@@ -115,6 +115,7 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
         is_variadic: false,
     });
     let (routine, columns) = (&callee.routine, callee.columns());
+    let is_built_in = callee.oid == 0 && NAMES.contains(&routine.name.name.as_str());
     let result = match &callee.result {
         Declared::Void => types::Type::Catalog(CatalogType::Void),
         Declared::Row(fields) => {
@@ -124,7 +125,7 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     };
     Function {
         name: routine.name.name.clone(),
-        schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
+        schema: (!is_built_in).then(|| routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
         kind: if routine.is_procedure { Kind::Procedure } else { Kind::Scalar },
         parameters: parameters.collect(),
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),

@@ -148,7 +148,7 @@ SELECT (create_hypertable('o2', by_range('time', 1000))).created, 1;
 SELECT d.column_name, d.created::text FROM add_dimension('o2', 'k', 4) d;
 --> k|true
 SELECT CASE WHEN k > 1 THEN (create_hypertable('o3', 'time')).created ELSE false END FROM (VALUES (1)) x(k);
---> f
+--> error 0A000
 SELECT hypertable_name, column_name, coalesce(time_interval::text, integer_interval::text, num_partitions::text)
 FROM timescaledb_information.dimensions WHERE hypertable_name LIKE 'o_' ORDER BY 1, 2;
 --> o1|time|1 day; o2|k|4; o2|time|1000

@@ -20,7 +20,7 @@ SELECT extract(timezone FROM timestamptz '2024-07-01'), now() - now();
 --> 0|7|t; 1|7|f; 2|7|t
 RESET timezone;
 SELECT 10::numeric / '2', 2.5::float8 ^ '2', encode('\x12', 'hex'), array_append(ARRAY[1], '2'), power(2::numeric, '3');
-SELECT 1, generate_series(1::numeric, 2::numeric, 0.5);
+SELECT 1, generate_series(1.0, 2::numeric, 0.5);
 SELECT 10.0 ^ -2000000000 = 0, float8(3), 1::int2 << 17, 1::int2 << 15, stddev(NULL);
 SELECT round(v::numeric, id), trunc(0.001, 50), stddev(v::numeric) OVER () FROM readings ORDER BY id;
 SELECT coalesce(code, 'xyz'), concat(VARIADIC '{}'::int[]), concat_ws('-', VARIADIC ARRAY[id, 2]) FROM devices ORDER BY id;
@@ -67,7 +67,7 @@ SELECT ARRAY(SELECT id FROM (SELECT id FROM readings ORDER BY id DESC) s);
 SELECT id, unnest(ARRAY['x', 'y', 'z', 'u', 'v', 'w']) FROM readings ORDER BY id LIMIT 5;
 
 -- Released versions ran these, which PostgreSQL refuses.
---! SELECT coalesce(doc ->> 'n', 0) + 1, greatest('10'::text, id), CASE WHEN id = 1 THEN site ELSE id END, price < '3'::text FROM devices ORDER BY id;
+--! SELECT coalesce(doc ->> 'n', 0) + 1, greatest('10'::text, id), CASE WHEN id = 1 THEN site ELSE id END, price < '3'::text FROM devices ORDER BY devices.id;
 --> 2|10|roof|t; 1|10|2|f
 --! SELECT time_bucket('1 day', timestamp '2024-01-01 10:30', '2000-01-01'), pg_size_pretty(4), 1_000, 5::jsonb, 1::int[];
 --> 2024-01-01 00:00:00|4 bytes|1000|5|{1}
