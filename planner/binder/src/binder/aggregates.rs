@@ -45,6 +45,10 @@ impl Binder<'_> {
         let clauses = clauses_of(written)?;
         let name = meridian_planner_syntax::calls::function_name(&written.name).unwrap_or_default();
         let overloads = registry::find(&name);
+        let is_window = !overloads.is_empty() && overloads.iter().all(|function| function.kind == Kind::Window);
+        if is_window && !written.within_group.is_empty() && written.over.is_none() && !clauses.arguments.is_empty() {
+            return Err(SqlError::unsupported(format!("the hypothetical-set aggregate {name} is not supported")));
+        }
         let outer = self.level().within;
         if written.over.is_some() {
             self.level().within = Some(Within::Window);

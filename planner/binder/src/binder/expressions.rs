@@ -104,7 +104,9 @@ impl Binder<'_> {
         const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
         match written {
             Syntax::AtTimeZone { timestamp, time_zone } => {
-                self.of_operands("timezone", &[Some(time_zone), Some(timestamp)])
+                let zone = self.expr(time_zone)?;
+                let values = vec![self.abbreviated(&zone).unwrap_or(zone), self.expr(timestamp)?];
+                self.built_in("timezone", values)
             }
             Syntax::Extract { field, expr, .. } => self.extract(field, expr),
             Syntax::Ceil { expr, field } if *field == WHOLE => self.of_operands("ceil", &[Some(expr)]),

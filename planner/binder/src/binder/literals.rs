@@ -9,6 +9,7 @@ use meridian_planner_syntax::types::modifier;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{Fields, Modifier};
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, UNDEFINED_PARAMETER};
+use meridian_proto::zone::Zone;
 
 use super::errors::{foreign_syntax, syntax};
 use super::{Binder, Parameter};
@@ -126,6 +127,26 @@ impl Binder<'_> {
                 Ok(Expr { typmod: digits, ..Expr::new(Node::Constant(value), of) })
             }
         }
+    }
+
+    /// The offset of a literal such as `'PST'`, which names no zone of the tz database.
+    pub(super) fn abbreviated(&self, zone: &Expr) -> Option<Expr> {
+        let Node::Literal(Some(name)) = &zone.node else { return None };
+        let time_at = |suffix: &str| match self.read_literal(
+            Some(format!("1970-01-01 00:00 {suffix}")),
+            &Type::Timestamptz,
+            None,
+        ) {
+            Ok(Expr { node: Node::Constant(ScalarValue::TimestampMicrosecond(us, _)), .. }) => us,
+            _ => None,
+        };
+        // Other words of a time, such as `pm`, leave room for a zone after them.
+        let is_word = !name.is_empty() && name.bytes().all(|letter| letter.is_ascii_alphabetic());
+        if !is_word || Zone::parse(name).is_some() || time_at(&format!("{name} +00")).is_some() {
+            return None;
+        }
+        let east_ns = time_at(name)?.checked_mul(-1000)?;
+        Some(Expr::new(Node::Constant(ScalarValue::new_interval_mdn(0, 0, east_ns)), Type::Interval))
     }
 
     /// `INTERVAL '90' MINUTE`

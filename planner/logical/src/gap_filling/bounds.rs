@@ -12,12 +12,14 @@ pub(crate) struct Bounds {
     /// Each value with whether the bound is one unit of time after it.
     pub starts: Vec<(Expr, bool)>,
     pub finishes: Vec<(Expr, bool)>,
+    /// The session's time zone.
+    zone: String,
 }
 
 impl Bounds {
     /// The bounds of a column of `plan`, from conditions that all its rows fulfil.
-    pub(crate) fn find(column: &Column, plan: &LogicalPlan) -> Self {
-        let mut bounds = Self::default();
+    pub(crate) fn find(column: &Column, plan: &LogicalPlan, zone: &str) -> Self {
+        let mut bounds = Self { zone: zone.to_owned(), ..Self::default() };
         bounds.descend(column, plan);
         bounds
     }
@@ -66,15 +68,15 @@ impl Bounds {
         for term in split_conjunction(predicate) {
             match term {
                 Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-                    if is_column(left, column) {
+                    if is_column(left, column, &self.zone) {
                         self.compared(*op, right);
-                    } else if is_column(right, column)
+                    } else if is_column(right, column, &self.zone)
                         && let Some(op) = op.swap()
                     {
                         self.compared(op, left);
                     }
                 }
-                Expr::Between(between) if !between.negated && is_column(&between.expr, column) => {
+                Expr::Between(between) if !between.negated && is_column(&between.expr, column, &self.zone) => {
                     self.compared(Operator::GtEq, &between.low);
                     self.compared(Operator::LtEq, &between.high);
                 }
@@ -98,8 +100,8 @@ impl Bounds {
 }
 
 /// Whether an expression is the column, possibly converted for the comparison.
-fn is_column(expr: &Expr, column: &Column) -> bool {
-    matches!(without_cast(expr), Expr::Column(found) if found == column)
+fn is_column(expr: &Expr, column: &Column, zone: &str) -> bool {
+    matches!(without_cast(expr, zone), Expr::Column(found) if found == column)
 }
 
 fn without_alias(expr: &Expr) -> &Expr {
@@ -110,14 +112,16 @@ fn without_alias(expr: &Expr) -> &Expr {
 }
 
 /// The expression below casts between integers or between times, which keep the order of values.
-pub(crate) fn without_cast(expr: &Expr) -> &Expr {
+pub(crate) fn without_cast<'a>(expr: &'a Expr, zone: &str) -> &'a Expr {
     let keeps_order = |to: &DataType| to.is_integer() || matches!(to, DataType::Timestamp(..) | DataType::Date32);
     match expr {
-        Expr::Cast(cast) if keeps_order(cast.field.data_type()) => without_cast(&cast.expr),
+        Expr::Cast(cast) if keeps_order(cast.field.data_type()) => without_cast(&cast.expr, zone),
         Expr::ScalarFunction(call) => match (call.name(), call.args.as_slice()) {
-            ("timezone", [Expr::Literal(..), time]) | ("date_to_timestamp" | "timestamp_to_date", [time]) => {
-                without_cast(time)
+            // A conversion in another zone than the session's is no cast, and would shift the bounds.
+            ("timezone", [Expr::Literal(own, _), time]) if own.try_as_str() == Some(Some(zone)) => {
+                without_cast(time, zone)
             }
+            ("date_to_timestamp" | "timestamp_to_date", [time]) => without_cast(time, zone),
             _ => expr,
         },
         expr => expr,

@@ -67,8 +67,11 @@ impl Lowering<'_> {
 
     /// Converts between a point in time and the session's local time.
     pub(super) fn in_zone(&mut self, time: Value) -> Result<Value> {
-        let zone = self.statement.environment.zone().unwrap_or_else(|| UTC.to_owned());
-        self.kernel("timezone", vec![Value::constant(zone), time])
+        self.kernel("timezone", vec![Value::constant(self.zone()), time])
+    }
+
+    pub(super) fn zone(&self) -> String {
+        self.statement.environment.zone().unwrap_or_else(|| UTC.to_owned())
     }
 
     fn cast_array(&mut self, array: Value, from: Typed<'_>, to: Typed<'_>) -> Result<Value> {

@@ -50,9 +50,10 @@ impl Lowering<'_> {
         let (start, finish, time) = (given.next().flatten(), given.next().flatten(), values.remove(1));
         let mut settings =
             ["bucket_width", "timezone"].into_iter().zip(values).map(simple).collect::<Result<Vec<_>>>()?;
-        let found = match without_cast(&time.expr) {
+        let zone = self.zone();
+        let found = match without_cast(&time.expr, &zone) {
             _ if start.is_some() && finish.is_some() => Bounds::default(),
-            Expr::Column(column) => Bounds::find(column, input),
+            Expr::Column(column) => Bounds::find(column, input, &zone),
             _ => {
                 let message = "invalid time_bucket_gapfill argument: ts needs to refer to a single column if no start or \
                                finish is supplied";

@@ -18,6 +18,11 @@ SELECT extract(timezone FROM timestamptz '2024-07-01'), now() - now();
 --> 2024-01-01 10:00:00-05; 2024-01-01 11:00:00-05
 --! SELECT time_bucket_gapfill(1, t, 0, 3), d, min(v) IS NULL FROM (VALUES (1, 7, 5)) x(t, d, v) GROUP BY 1, 2, d ORDER BY 1;
 --> 0|7|t; 1|7|f; 2|7|t
+SELECT timestamptz '2024-07-01 12:00+00' AT TIME ZONE 'PST', timestamp '2024-01-01 12:00' AT TIME ZONE 'cest';
+SELECT now() AT TIME ZONE 'pm';
+--> error 22023
+--! SELECT time_bucket_gapfill('1 hour', t) FROM (VALUES (now())) x(t) WHERE t AT TIME ZONE 'UTC' BETWEEN '2024-01-01' AND '2024-01-02' GROUP BY 1;
+--> error 22023
 RESET timezone;
 SELECT 10::numeric / '2', 2.5::float8 ^ '2', encode('\x12', 'hex'), array_append(ARRAY[1], '2'), power(2::numeric, '3');
 SELECT 1, generate_series(1.0, 2::numeric, 0.5);
