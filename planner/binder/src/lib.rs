@@ -11,6 +11,7 @@ pub mod tree;
 pub mod catalog;
 mod overloads;
 pub mod binder;
+pub mod print;
 
 type Result<T> = std::result::Result<T, meridian_planner_base::error::SqlError>;
 

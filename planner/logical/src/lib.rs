@@ -15,4 +15,5 @@ pub mod relations;
 mod lower;
 mod names;
 pub mod plan;
+mod stored;
 pub mod bucketed;

@@ -123,7 +123,7 @@ impl<'a> Planning<'a> {
     }
 
     /// Runs the binder. If that has given a parameter its type, it runs again for the uses before the deciding one.
-    fn bound(&self, bind: impl Fn(Binder<'_>) -> Result<Query, SqlError>) -> Result<Query, SqlError> {
+    pub(crate) fn bound(&self, bind: impl Fn(Binder<'_>) -> Result<Query, SqlError>) -> Result<Query, SqlError> {
         let names = Names::new(self.statement());
         let mut parameters = self.parameters.lock().unwrap_or_else(PoisonError::into_inner);
         let before = parameters.may_grow.then(|| parameters.all.clone());
@@ -157,7 +157,7 @@ impl<'a> Planning<'a> {
         interruptible(|| self.lowered(&self.bound(|binder| binder.bind_values(values, &[], purpose))?, purpose))
     }
 
-    fn fields_of(&self, assignment: Assignment<'_>) -> Vec<Field> {
+    pub(crate) fn fields_of(&self, assignment: Assignment<'_>) -> Vec<Field> {
         let names = Names::new(self.statement());
         assignment.columns.iter().map(|column| names.field(&column.field())).collect()
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod constraints;
 mod dependents;
+mod definitions;
 mod objects;
 mod create_table;
 pub(crate) mod alter_column;

@@ -1,56 +1,30 @@
-//! Gives the time constants of a stored query their offsets. PostgreSQL reads a constant once, at CREATE. A stored text
-//! would be read again in the time zone of each session.
+//! Replaces the time constants of a stored text. PostgreSQL reads a constant once, at CREATE. A stored text would be
+//! read again with the time zone, the date style and the clock of each session.
 
-use std::ops::ControlFlow;
+use datafusion::sql::sqlparser::tokenizer::{Location, Token};
+use meridian_planner_base::error::{Place, SqlError};
 
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr, Value};
-use meridian_pgtypes::{Format, from_text, to_text};
-use meridian_proto::SqlType;
+use crate::tokens::tokenize;
 
-use crate::name::identifier;
-use crate::types::sql_type;
-use crate::walk::visit_expressions_mut;
-
-/// Rewrites the texts that are cast to timestamptz, or compared with a column for which `is_time` holds.
-pub fn fix_times(query: &mut ast::Query, is_time: &dyn Fn(&str) -> bool, format: &Format) {
-    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
-    let is_type = |of: &ast::DataType| matches!(sql_type(of), Ok(SqlType::Timestamptz));
-    let is_column = |expr: &Expr| match expr {
-        Expr::Identifier(name) => is_time(&identifier(name)),
-        Expr::CompoundIdentifier(parts) => parts.last().is_some_and(|name| is_time(&identifier(name))),
-        _ => false,
-    };
-    let fix = |expr: &mut Expr| {
-        if let Expr::Value(value) = expr {
-            fix_value(&mut value.value, format);
+/// The text with other contents in the quoted literals at these places.
+pub fn fix_times(text: &str, times: &[(Place, String)]) -> Result<String, SqlError> {
+    let mut fixed = text.to_owned();
+    for token in tokenize(text)?.iter().rev() {
+        let (start, end) = (token.span.start, token.span.end);
+        let is_here = |place: &Place| (u64::from(place.line), u64::from(place.column)) == (start.line, start.column);
+        let is_literal = matches!(
+            token.token,
+            Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_) | Token::DollarQuotedString(_)
+        );
+        if let Some((_, time)) = times.iter().find(|(place, _)| is_literal && is_here(place)) {
+            fixed.replace_range(offset_of(text, start)..offset_of(text, end), &format!("'{time}'"));
         }
-    };
-    let _ = visit_expressions_mut(query, |expr| {
-        match expr {
-            Expr::TypedString(typed) if is_type(&typed.data_type) => fix_value(&mut typed.value.value, format),
-            Expr::Cast { expr, data_type, .. } if is_type(data_type) => fix(expr),
-            Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right }
-                if is_column(left) || is_column(right) =>
-            {
-                fix(left);
-                fix(right);
-            }
-            Expr::Between { expr, low, high, .. } if is_column(expr) => {
-                fix(low);
-                fix(high);
-            }
-            Expr::InList { expr, list, .. } if is_column(expr) => list.iter_mut().for_each(fix),
-            _ => {}
-        }
-        ControlFlow::<()>::Continue(())
-    });
+    }
+    Ok(fixed)
 }
 
-fn fix_value(value: &mut Value, format: &Format) {
-    if let Value::SingleQuotedString(text) = value
-        && let Ok(time) = from_text(&SqlType::Timestamptz, text.as_bytes(), format)
-        && let Some(fixed) = to_text(&SqlType::Timestamptz, &time, 0, &Format::default())
-    {
-        *text = fixed;
-    }
+/// The bytes before a location, whose lines and characters count from 1.
+fn offset_of(text: &str, location: Location) -> usize {
+    let lines: usize = (1..location.line).zip(text.split_inclusive('\n')).map(|(_, line)| line.len()).sum();
+    lines + (1..location.column).zip(text[lines..].chars()).map(|(_, letter)| letter.len_utf8()).sum::<usize>()
 }

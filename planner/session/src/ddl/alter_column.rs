@@ -14,7 +14,6 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
-use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::{Column, HIDDEN_PREFIX};
 use meridian_proto::sqlstate::{
     DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
@@ -24,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::constraints::referring;
 use super::create_table::sequence_for;
-use super::dependents::views_of;
 use super::{column_mut, named_column};
 use crate::session::Session;
 use crate::transaction::pending_ddl::{path, sequence_owner};
@@ -54,10 +52,8 @@ impl Session {
         let has_values = column.default.as_ref().is_some_and(|text| text != "NULL") || new.generated.is_some();
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
-        self.qualify_expressions(&mut table, catalog);
-        self.check_expressions(&table, catalog)?;
-        self.shield_views(&before, &table, catalog)?;
-        self.keep_table(table)?;
+        self.define_expressions(&mut table, catalog)?;
+        self.keep_columns(table, (None, Some(name)), catalog).await?;
         if has_values {
             self.fill(&before, &[(name.as_str(), "DEFAULT")], cancel).await?;
         }
@@ -80,7 +76,7 @@ impl Session {
         let (table, catalog) = self.definition(id).await?;
         let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
         check_no_dimension(&table, column, name, "drop")?;
-        self.remove_views(self.views_of_column(&table, column, &catalog), &what, cascade, cancel).await?;
+        self.remove_views(self.views_of_column(&table, name, &catalog), &what, cascade, cancel).await?;
         for trigger in self.triggers_of_column(&table, name, "")? {
             self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
             self.keep(Command::DropObject { oid: trigger.oid })?;
@@ -96,17 +92,17 @@ impl Session {
         for object in catalog.objects().iter().filter(|object| sequence_owner(object) == Some((id, column))) {
             self.keep(Command::DropObject { oid: object.oid })?;
         }
-        let (mut table, _) = self.definition(id).await?;
+        let (mut table, catalog) = self.definition(id).await?;
         table.schema.columns.retain(|of| of.id != column);
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);
         if table.schema.columns.is_empty() {
             return Err(SqlError::unsupported("a table without columns is not supported"));
         }
-        self.keep_table(table)
+        self.keep_columns(table, (Some(name), None), &catalog).await
     }
 
-    pub(crate) fn rename_column(
+    pub(crate) async fn rename_column(
         &mut self,
         before: Table,
         from: &str,
@@ -118,26 +114,7 @@ impl Session {
         check_column_name(&table, to)?;
         self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.keep_altered(trigger))?;
         to.clone_into(&mut column_mut(&mut table, from)?.name);
-        self.shield_views(&before, &table, catalog)?;
-        self.keep_table(table)
-    }
-
-    /// Lets views whose meaning would change read the table through a subquery with its former columns.
-    fn shield_views(&mut self, before: &Table, after: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        let mut subqueries = std::collections::HashMap::new();
-        for object in views_of(catalog, &before.namespace, &before.name) {
-            let ObjectKind::View(view) = &object.kind else { continue };
-            if self.columns_with(&view.query, before, catalog) == self.columns_with(&view.query, after, catalog) {
-                continue;
-            }
-            let pairs = before.schema.columns.iter().zip(&after.schema.columns);
-            let read = pairs.filter(|(old, _)| self.reads_column(&view.query, before, old.id, catalog));
-            let list: Vec<_> = read
-                .map(|(old, new)| format!("{} AS {}", quote_identifier(&new.name), quote_identifier(&old.name)))
-                .collect();
-            subqueries.insert(view.query.clone(), format!("(SELECT {} FROM {})", list.join(", "), path(after)));
-        }
-        self.redirect_views(catalog, (&before.namespace, &before.name), |query| subqueries.get(query).cloned())
+        self.keep_columns(table, (Some(from), Some(to)), catalog).await
     }
 
     pub(crate) async fn set_not_null(
@@ -181,8 +158,7 @@ impl Session {
             ));
         }
         column_mut(&mut table, name)?.default = default;
-        self.qualify_expressions(&mut table, &catalog);
-        self.check_expressions(&table, &catalog)?;
+        self.define_expressions(&mut table, &catalog)?;
         self.keep_table(table)
     }
 

@@ -114,7 +114,7 @@ impl Session {
         for Retyped { old, new, .. } in retyped {
             let column = column_mut(&mut after, &old.name)?;
             (column.sql_type, column.modifier) = (new.sql_type.clone(), new.modifier);
-            if !self.views_of_column(&table, old.id, &catalog).is_empty() {
+            if !self.views_of_column(&table, &old.name, &catalog).is_empty() {
                 return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
             }
             if !computed_from(&table, &old.name).is_empty() {

@@ -88,7 +88,7 @@ impl Session {
                 Ok(_) => self.drop_column(id, name, *cascade, cancel).await,
                 Err(missing) => self.skip_if(*if_exists, missing),
             },
-            TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog),
+            TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog).await,
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
             TableAction::SetType(_) => Err(SqlError::new(INTERNAL_ERROR, "types are changed together")),
@@ -144,8 +144,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (mut table, catalog) = self.definition(id).await?;
         add_constraints(&mut table, std::slice::from_ref(spec), &catalog)?;
-        self.qualify_expressions(&mut table, &catalog);
-        self.check_expressions(&table, &catalog)?;
+        self.define_expressions(&mut table, &catalog)?;
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
         constraint.oid = self.allocate_oids(1).await?;
         let is_primary = constraint.key().is_some_and(|key| key.is_primary);

@@ -90,8 +90,7 @@ impl Session {
             return self.skip_if(create.if_not_exists, taken).map(|()| None);
         }
         let (mut table, sequences) = defined(create, namespace, &catalog)?;
-        self.qualify_expressions(&mut table, &catalog);
-        self.check_expressions(&table, &catalog)?;
+        self.define_expressions(&mut table, &catalog)?;
         let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
             match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {

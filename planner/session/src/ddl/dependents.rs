@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::map_relations;
-use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
@@ -18,7 +17,6 @@ use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::referring;
@@ -199,38 +197,6 @@ impl Session {
         Ok(())
     }
 
-    /// Names of the columns of a view's query if a table had this definition; `None` if the query would fail.
-    pub(crate) fn columns_with(&self, query: &str, table: &Table, catalog: &StatementCatalog) -> Option<Vec<String>> {
-        let mut catalog =
-            StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() };
-        Arc::make_mut(&mut catalog.overlay).altered.insert(table.id, Arc::new(table.clone()));
-        uninterrupted(|| Some(self.planning(&catalog).bind(parse_query_text(query).ok()?.as_ref()).ok()?.names))
-    }
-
-    pub(crate) fn reads_column(
-        &self,
-        query: &str,
-        table: &Table,
-        column: ColumnId,
-        catalog: &StatementCatalog,
-    ) -> bool {
-        let mut without = table.clone();
-        without.schema.columns.retain(|of| of.id != column);
-        self.columns_with(query, &without, catalog) != self.columns_with(query, table, catalog)
-    }
-
-    /// The views that read a column.
-    pub(crate) fn views_of_column(
-        &self,
-        table: &Table,
-        column: ColumnId,
-        catalog: &StatementCatalog,
-    ) -> Vec<Arc<Object>> {
-        let mut views = views_of(catalog, &table.namespace, &table.name);
-        views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if self.reads_column(&view.query, table, column, catalog)));
-        views
-    }
-
     pub(crate) fn cascade_to(&mut self, cascade: bool, dropped: &str, dependent: &str) -> Result<(), SqlError> {
         if !cascade {
             return Err(SqlError::new(
@@ -290,6 +256,6 @@ fn reads(object: &Object, namespace: &str, name: &str) -> bool {
     visited.is_ok() && is_read
 }
 
-fn is_relation(read: &Name, namespace: &str, name: &str) -> bool {
+pub(crate) fn is_relation(read: &Name, namespace: &str, name: &str) -> bool {
     read.name == name && read.schema.as_deref().unwrap_or(PUBLIC) == namespace
 }

@@ -88,7 +88,8 @@ impl Session {
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
                 qualify_calls(catalog, &mut query);
-                ObjectKind::View(self.view(&query, columns).await?)
+                let view = self.view(&query, columns).await?;
+                ObjectKind::View(View { query: self.text_of_view(&query, catalog)?, ..view })
             }
             NewObject::Sequence { sequence, owner } => {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })

@@ -71,7 +71,7 @@ impl Session {
             }
             [TableAction::RenameColumn { from, to }] => {
                 self.rename_in_view(object, from, to, catalog)?;
-                self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog)?;
+                self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
                 self.store_columns(aggregate.materialization.id, cancel).await
             }
             [index] if is_plain_index(index) => {

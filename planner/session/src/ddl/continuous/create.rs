@@ -15,7 +15,6 @@ use meridian_planner_catalog::continuous::{literal, time_column};
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use meridian_planner_logical::plan::Planning;
-use meridian_planner_syntax::fixed_times::fix_times;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{ChunkInterval, CreateTable, HypertableCall};
@@ -126,12 +125,10 @@ impl Design {
         let space = space_of(&query, &joined, &source).unwrap_or_default();
         // The text of an origin would be read in the time zone of each session.
         let spelling = if bucketing.origin.is_some() { spelt_out(&arguments, &joined, time)? } else { call.clone() };
-        let tables: Vec<_> = query.relations()?.iter().filter_map(|of| catalog.storage(&of.name)).collect();
-        let mut query = query.finish(&call, &spelling)?;
-        fix_times(&mut query, &|name| is_timestamptz(name, &tables), &planning.environment().format);
+        let query = query.finish(&call, &spelling)?;
         let mut columns = columns_for(planning.query(&query)?.columns, &new.columns)?;
         columns[bucket].not_null = true;
-        let mut query = map_relations(&query.to_string(), &mut |read| {
+        let mut query = map_relations(&planning.query_with_fixed_times(&query.to_string())?, &mut |read| {
             let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
@@ -186,12 +183,6 @@ impl Design {
         let continuous = Continuous { materialization, source, bucketing, is_real_time, progress };
         View { query: self.query, columns, types, continuous: Some(Box::new(continuous)) }
     }
-}
-
-/// Whether the tables have columns of this name, and all of them are timestamptz.
-fn is_timestamptz(name: &str, tables: &[Arc<Table>]) -> bool {
-    let mut named = tables.iter().flat_map(|table| &table.schema.columns).filter(|of| of.name == name).peekable();
-    named.peek().is_some() && named.all(|column| column.sql_type == SqlType::Timestamptz)
 }
 
 /// The only hypertable or aggregate in FROM.

@@ -1,0 +1,73 @@
+//! Constants and the names of types, written so that every session reads them alike.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::error::Place;
+
+use super::{Style, UNPRINTABLE, path};
+use crate::tree::{Expr, Node, Query};
+use crate::types::{Type, Typmod};
+
+/// The places of the literals that were read as times or dates, each with a text that depends on no setting.
+#[must_use]
+pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
+    let mut found = Vec::new();
+    query.any(&mut |part, _| {
+        // The cast to a typmod has the place of its literal.
+        let constant = if let Node::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
+        if let Node::Constant(value) = &constant.node
+            && matches!(constant.of.innermost(), Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time)
+        {
+            found.extend(constant.place.or(part.place).zip(text_of(value, constant)));
+        }
+        false
+    });
+    found
+}
+
+pub(super) fn constant(value: &ScalarValue, expr: &Expr, style: Style) -> String {
+    if value.is_null() {
+        return format!("NULL::{}", type_name(expr));
+    }
+    let Some(text) = text_of(value, expr) else { return UNPRINTABLE.to_owned() };
+    let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
+    match (&expr.of, value) {
+        (Type::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
+        (Type::Int4, _) if is_digits => text,
+        (Type::Numeric, _) if is_digits && text.contains('.') && expr.typmod.is_none() => text,
+        // Without its name, the type can be renamed.
+        (Type::Enum(_), _) if style == Style::Terse => quoted(&text),
+        _ => format!("{}::{}", quoted(&text), type_name(expr)),
+    }
+}
+
+fn text_of(value: &ScalarValue, expr: &Expr) -> Option<String> {
+    let typmod = match value {
+        ScalarValue::Utf8(text) if expr.of != Type::Numeric => return text.clone(),
+        ScalarValue::UInt32(oid) => return oid.map(|oid| oid.to_string()),
+        _ => match value.data_type() {
+            DataType::Decimal128(all, scale) => Some(Typmod::Digits(all, scale)),
+            _ => expr.typmod,
+        },
+    };
+    to_text(&expr.of.sql_type(typmod), &value.to_array().ok()?, 0, &Format::default())
+}
+
+pub(super) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+pub(super) fn type_name(expr: &Expr) -> String {
+    name_of(&expr.of, expr.typmod)
+}
+
+pub(super) fn name_of(of: &Type, typmod: Option<Typmod>) -> String {
+    match of {
+        Type::Array(element) => format!("{}[]", name_of(element, typmod).trim_end_matches("[]")),
+        Type::Char if typmod.is_none() => "bpchar".to_owned(),
+        Type::Enum(of) => path(Some(&of.namespace), &of.name),
+        Type::Record(record) if let Some(name) = &record.name => path(name.schema.as_deref(), &name.name),
+        other => other.shown(typmod),
+    }
+}

@@ -1,0 +1,166 @@
+//! Prints FROM, and chooses the names by which expressions find its relations and columns. No alias hides another.
+
+use meridian_hyperfunctions::quote_identifier;
+
+use super::constants::name_of;
+use super::{Level, Printer, UNPRINTABLE, name_list, path};
+use crate::deeper;
+use crate::registry::Pattern;
+use crate::tree::{ColumnRef, Expr, From, Join, JoinKind, Node, Query, Relation, Source};
+use crate::types::Type;
+
+/// The names of a relation in the text.
+pub(super) struct Shown {
+    pub alias: String,
+    columns: Vec<String>,
+    /// The number of columns that the alias must list.
+    listed: usize,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn enter(&mut self, query: &'a Query) {
+        let depth = self.levels.len();
+        self.levels.push(Level { query, relations: Vec::new() });
+        for relation in &query.relations {
+            let shown = self.shown(relation);
+            self.levels[depth].relations.push(shown);
+        }
+    }
+
+    fn shown(&self, relation: &Relation) -> Shown {
+        let is_taken = |alias: &str| {
+            let mut others = self.levels.iter().flat_map(|level| &level.relations);
+            others.any(|other| other.alias == alias) || (relation.has_marker && self.column_names.contains(alias))
+        };
+        let alias = unique(if relation.alias.is_empty() { "unnamed" } else { &relation.alias }, is_taken);
+        let (before, own) = (self.own_names(&relation.source), self.new_names(&relation.source));
+        // A table's columns have aliases only for a whole row, since a list of aliases depends on their positions.
+        let keeps_aliases = relation.has_marker || !matches!(relation.source, Source::Table { .. });
+        let mut columns: Vec<String> = Vec::new();
+        for (position, column) in relation.columns.iter().enumerate() {
+            let is_alias = keeps_aliases && before.get(position) != Some(&column.name);
+            let name = own.get(position).filter(|_| !is_alias).unwrap_or(&column.name);
+            columns.push(unique(name, |name| columns.iter().any(|earlier| earlier == name)));
+        }
+        let listed = (0..columns.len()).rfind(|at| own.get(*at) != Some(&columns[*at])).map_or(0, |last| last + 1);
+        Shown { alias, columns, listed }
+    }
+
+    /// The names that the columns have without an alias; none for functions.
+    fn own_names(&self, source: &Source) -> Vec<String> {
+        let fields = match source {
+            Source::Table { table, .. } => &table.columns,
+            Source::Cte { up, index } | Source::WorkTable { up, index } => &self.level(*up).query.ctes[*index].columns,
+            Source::View { names, .. } => return names.clone(),
+            Source::Query(query) => return query.names.clone(),
+            _ => return Vec::new(),
+        };
+        fields.iter().map(|field| field.name.clone()).collect()
+    }
+
+    /// Like [`Self::own_names`], after a column is renamed.
+    fn new_names(&self, source: &Source) -> Vec<String> {
+        let naming = self.naming.filter(|of| matches!(source, Source::Table { table, .. } if table.name == *of.table));
+        let renamed = |name: String| naming.filter(|of| of.from == Some(&name)).map_or(name, |of| of.to.to_owned());
+        self.own_names(source).into_iter().map(renamed).collect()
+    }
+
+    pub(super) fn column(&mut self, ColumnRef { up, relation, position }: ColumnRef) -> String {
+        if let Source::Table { table, .. } = &self.level(up).query.relations[relation].source {
+            self.used.extend(table.columns.get(position).map(|column| (table.name.clone(), column.name.clone())));
+        }
+        let Shown { alias, columns, .. } = &self.level(up).relations[relation];
+        columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(Some(alias), name))
+    }
+
+    pub(super) fn from(&mut self, from: &'a From) -> String {
+        match from {
+            From::Relation(index) => self.relation(*index),
+            From::Join(join) => deeper(|| self.join(join)),
+        }
+    }
+
+    fn join(&mut self, join: &'a Join) -> String {
+        let (left, mut right) = (self.from(&join.left), self.from(&join.right));
+        if matches!(join.right, From::Join(_)) {
+            right = format!("({right})");
+        }
+        let kind = match &join.kind {
+            JoinKind::Inner if join.condition.is_none() => return format!("{left} CROSS JOIN {right}"),
+            JoinKind::AsOf(nearest) => {
+                let (nearest, on) = (self.expr(nearest), self.clause(" ON ", join.condition.as_ref()));
+                return format!("{left} ASOF JOIN {right} MATCH_CONDITION ({nearest}){on}");
+            }
+            JoinKind::Inner => "",
+            JoinKind::Left => "LEFT ",
+            JoinKind::Right => "RIGHT ",
+            JoinKind::Full => "FULL ",
+            JoinKind::LeftSemi => "LEFT SEMI ",
+            JoinKind::LeftAnti => "LEFT ANTI ",
+            JoinKind::RightSemi => "RIGHT SEMI ",
+            JoinKind::RightAnti => "RIGHT ANTI ",
+        };
+        let condition = join.condition.as_ref().map_or_else(|| "true".to_owned(), |condition| self.expr(condition));
+        format!("{left} {kind}JOIN {right} ON {condition}")
+    }
+
+    fn relation(&mut self, index: usize) -> String {
+        let relation = &self.level(0).query.relations[index];
+        let Shown { alias, columns, listed } = &self.level(0).relations[index];
+        let list = definitions(relation, columns).or_else(|| (*listed > 0).then(|| name_list(&columns[..*listed])));
+        let (own, alias) = (alias.clone(), format!(" AS {}{}", quote_identifier(alias), list.as_deref().unwrap_or("")));
+        let named = |schema: Option<&str>, name: &str| {
+            path(schema, name) + if name == own && list.is_none() { "" } else { &alias }
+        };
+        match &relation.source {
+            Source::Table { table, is_only, sample } => {
+                let sample = sample.as_ref().map(|percent| format!(" TABLESAMPLE BERNOULLI ({})", self.expr(percent)));
+                let (only, name) = (if *is_only { "ONLY " } else { "" }, &table.name);
+                format!("{only}{}{}", named(name.schema.as_deref(), &name.name), sample.unwrap_or_default())
+            }
+            Source::View { name, .. } => named(name.schema.as_deref(), &name.name),
+            Source::Cte { up, index } | Source::WorkTable { up, index } => {
+                named(None, &self.level(*up).query.ctes[*index].name)
+            }
+            Source::Query(query) => {
+                let is_lateral = query.any(&mut |part, depth| part.level() == Some(depth + 1));
+                format!("{}({}){alias}", if is_lateral { "LATERAL " } else { "" }, self.query(query))
+            }
+            Source::Functions { calls, with_ordinality } => {
+                format!("{}{}{alias}", self.functions(calls), if *with_ordinality { " WITH ORDINALITY" } else { "" })
+            }
+            Source::Values(_) | Source::Set(_) | Source::Given => UNPRINTABLE.to_owned(),
+        }
+    }
+
+    /// Only `unnest` stands for several calls.
+    fn functions(&mut self, calls: &'a [Expr]) -> String {
+        if let [only] = calls {
+            return self.expr(only);
+        }
+        let arrays: Vec<_> = calls.iter().flat_map(Expr::operands).map(|array| self.expr(array)).collect();
+        format!("unnest({})", arrays.join(", "))
+    }
+}
+
+/// The columns with their types, for a function that returns any record.
+fn definitions(relation: &Relation, names: &[String]) -> Option<String> {
+    let Source::Functions { calls, .. } = &relation.source else { return None };
+    let [Expr { node: Node::Call(call), of: Type::Record(record), .. }] = calls.as_slice() else { return None };
+    if call.function.result != Pattern::Record && call.function.result != Pattern::Exact(Type::record(Vec::new())) {
+        return None;
+    }
+    let fields = record.fields.iter().zip(names);
+    let all: Vec<_> = fields
+        .map(|(field, name)| format!("{} {}", quote_identifier(name), name_of(&field.of, field.typmod)))
+        .collect();
+    Some(format!("({})", all.join(", ")))
+}
+
+/// The name, with a number after it if it is taken.
+fn unique(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    // An identifier has 63 bytes at most.
+    let stem = &name[..name.floor_char_boundary(56)];
+    let mut all = std::iter::once(name.to_owned()).chain((1..=u32::MAX).map(|number| format!("{stem}_{number}")));
+    all.find(|name| !is_taken(name)).unwrap_or_default()
+}

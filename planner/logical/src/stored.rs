@@ -1,0 +1,44 @@
+//! Definitions that the catalog keeps as SQL. PostgreSQL resolves their names and reads their constants once, at CREATE.
+
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::binder::{Given, Purpose};
+use meridian_planner_binder::print::{Naming, Style, print, time_constants};
+use meridian_planner_binder::tree::Query;
+use meridian_planner_syntax::fixed_times::fix_times;
+use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
+use meridian_proto::catalog::Table;
+
+use crate::plan::{Assignment, Planning};
+
+impl Planning<'_> {
+    /// A text that means here what a query has meant where it was bound; `None` if the printer has none.
+    pub fn printed(&self, query: &Query, naming: Option<Naming<'_>>) -> Option<String> {
+        let mut texts = [Style::Terse, Style::Typed].into_iter().map(|style| print(query, style, naming));
+        texts.find(|text| self.means(text, query, naming))
+    }
+
+    /// Whether a text means here what a query has meant where it was bound.
+    pub fn means(&self, text: &str, query: &Query, naming: Option<Naming<'_>>) -> bool {
+        let types = |of: &Query| of.columns().into_iter().map(|column| column.of.to_string()).collect::<Vec<_>>();
+        parse_query_text(text).and_then(|tree| self.bind(&tree)).is_ok_and(|found| {
+            types(&found) == types(query) && print(&found, Style::Typed, naming) == print(query, Style::Typed, naming)
+        })
+    }
+
+    /// The text of a query as it is written, but with times that every session reads alike.
+    pub fn query_with_fixed_times(&self, text: &str) -> Result<String, SqlError> {
+        fix_times(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
+    }
+
+    /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table.
+    pub fn value_with_fixed_times(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
+        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
+        let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
+        let columns = self.fields_of(to);
+        let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
+        let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
+        fix_times(text, &time_constants(&query))
+    }
+}

@@ -1,0 +1,154 @@
+//! Keeps the meaning of stored SQL: that of views while their tables change, and that of the constants in a table's
+//! expressions.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::print::{Naming, used_columns};
+use meridian_planner_binder::tree::{Query, Source};
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
+use meridian_proto::object::{Object, ObjectKind, View};
+
+use super::dependents::{is_relation, views_of};
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+/// A view with its bound query.
+struct Reader {
+    object: Arc<Object>,
+    view: View,
+    query: Query,
+}
+
+impl Session {
+    /// The text to store for a new view. `written` finds the same relations under any search path.
+    pub(crate) fn text_of_view(&self, written: &str, catalog: &StatementCatalog) -> Result<String, SqlError> {
+        let planning = self.planning(catalog);
+        let query = planning.bind(parse_query_text(written)?.as_ref())?;
+        let printed = self.planning(&within_view(catalog)).printed(&query, None);
+        printed.map_or_else(|| planning.query_with_fixed_times(written), Ok)
+    }
+
+    /// The views that name a column.
+    pub(crate) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+        let column = (name_of(table), column.to_owned());
+        let readers = self.readers(table, catalog).into_iter();
+        readers.filter(|reader| used_columns(&reader.query).contains(&column)).map(|reader| reader.object).collect()
+    }
+
+    /// Keeps a table with a column that is new, renamed or dropped. Each view whose text would then mean something else
+    /// gets a new one. `from` and `to` are the column's names, and `catalog` has the table as it was.
+    pub(crate) async fn keep_columns(
+        &mut self,
+        table: Table,
+        (from, to): (Option<&str>, Option<&str>),
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let (name, mut readers) = (name_of(&table), self.readers(&table, catalog));
+        let naming = to.map(|to| Naming { table: &name, from, to });
+        // A view can only be bound once the views below it have their new texts.
+        readers.sort_by_cached_key(|reader| height(&reader.query));
+        self.keep_table(table.clone())?;
+        for Reader { object, view, query } in readers {
+            let after = within_view(&self.describing_catalog(false).await?);
+            let planning = self.planning(&after);
+            if uninterrupted(|| planning.means(&view.query, &query, naming)) {
+                continue;
+            }
+            let printed = uninterrupted(|| planning.printed(&query, naming));
+            let query = printed.map_or_else(|| shielded(&view.query, &query, &table, naming), Ok)?;
+            let kind = ObjectKind::View(View { query, ..view });
+            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
+        }
+        Ok(())
+    }
+
+    /// The views of a table, without those that cannot be read anyway.
+    fn readers(&self, table: &Table, catalog: &StatementCatalog) -> Vec<Reader> {
+        let inner = within_view(catalog);
+        let reader = |object: Arc<Object>| {
+            let ObjectKind::View(view) = object.kind.clone() else { return None };
+            let query =
+                uninterrupted(|| self.planning(&inner).bind(parse_query_text(&view.query).ok()?.as_ref()).ok())?;
+            Some(Reader { object, view, query })
+        };
+        views_of(catalog, &table.namespace, &table.name).into_iter().filter_map(reader).collect()
+    }
+
+    /// Prepares and checks the new defaults, checks and generated columns of a table. Those that `catalog` has already
+    /// stay as they are: an older release's `DEFAULT 'now'` must not stop at the time of an unrelated change.
+    pub(crate) fn define_expressions(&self, table: &mut Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        self.qualify_expressions(table, catalog);
+        self.check_expressions(table, catalog)?;
+        let (planning, rows, before) = (self.planning(catalog), table.clone(), catalog.table(table.id));
+        let fix = |text: &mut String, to: Assignment<'_>| {
+            planning.value_with_fixed_times(text, &rows, to).map(|fixed| *text = fixed)
+        };
+        for (column, typed) in table.schema.columns.iter_mut().zip(&rows.schema.columns) {
+            let old = before.as_ref().and_then(|before| before.schema.column(column.id)?.default.as_ref());
+            if let Some(text) = column.default.as_mut().filter(|text| Some(&**text) != old) {
+                fix(text, Assignment::to(Clause::Default, &[typed]))?;
+            }
+        }
+        for constraint in &mut table.constraints {
+            let is_new = before.as_ref().is_none_or(|before| !before.constraints.contains(constraint));
+            if let (true, ConstraintKind::Check(text)) = (is_new, &mut constraint.kind) {
+                fix(text, Assignment::to(Clause::Check, &[]))?;
+            }
+        }
+        for generated in &mut table.generated {
+            let is_new = before.as_ref().is_none_or(|before| before.generated(generated.column).is_none());
+            let column = rows.schema.column(generated.column).filter(|_| is_new);
+            if let (Some(column), GeneratedKind::Stored(text)) = (column, &mut generated.kind) {
+                fix(text, Assignment::to(Clause::Generation, &[column]))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The catalog in which a view's text is bound.
+fn within_view(catalog: &StatementCatalog) -> StatementCatalog {
+    StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() }
+}
+
+fn name_of(table: &Table) -> Name {
+    Name { schema: Some(table.namespace.clone()), name: table.name.clone() }
+}
+
+/// The number of views in the longest chain below a query.
+fn height(query: &Query) -> usize {
+    let mut most = 0;
+    query.visit(&mut |level| {
+        for relation in &level.relations {
+            if let Source::View { query, .. } = &relation.source {
+                most = most.max(1 + height(query));
+            }
+        }
+    });
+    most
+}
+
+/// For a query that cannot be printed: its text with a subquery in place of the table, which has the used columns under
+/// their former names.
+fn shielded(text: &str, query: &Query, table: &Table, naming: Option<Naming<'_>>) -> Result<String, SqlError> {
+    let (name, used) = (name_of(table), used_columns(query));
+    let mut items = Vec::new();
+    for column in &table.schema.columns {
+        let old = naming.filter(|of| of.to == column.name).map_or(Some(column.name.as_str()), |of| of.from);
+        let old = old.filter(|old| used.contains(&(name.clone(), (*old).to_owned())));
+        items.extend(old.map(|old| format!("{} AS {}", quote_identifier(&column.name), quote_identifier(old))));
+    }
+    let subquery = format!("(SELECT {} FROM {})", items.join(", "), path(table));
+    map_relations(text, &mut |read| is_relation(read, &table.namespace, &table.name).then(|| subquery.clone()))
+}
