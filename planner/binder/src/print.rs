@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::Name;
 
-pub use self::constants::time_constants;
+pub use self::constants::{column_types, relation_constants, time_constants};
 use self::relations::Shown;
 use crate::deeper;
 use crate::tree::{Cte, Distinct, Expr, Groups, Node, Order, Query, SetKind, SetOperation, Source};
@@ -29,10 +29,10 @@ pub enum Style {
     Typed,
 }
 
-/// A table's column that is about to get a name. `from` is `None` for a new column.
+/// A relation's column that is about to get a name. `from` is `None` for a new column.
 #[derive(Clone, Copy, Debug)]
 pub struct Naming<'a> {
-    pub table: &'a Name,
+    pub relation: &'a Name,
     pub from: Option<&'a str>,
     pub to: &'a str,
 }
@@ -57,7 +57,7 @@ pub fn print(query: &Query, style: Style, naming: Option<Naming<'_>>) -> String 
     Printer::new(query, style, naming).query(query)
 }
 
-/// The columns that a query names, with their tables. As in PostgreSQL, a whole row names none.
+/// The columns that a query names, with their tables and views. As in PostgreSQL, a whole row names none.
 #[must_use]
 pub fn used_columns(query: &Query) -> HashSet<(Name, String)> {
     let mut printer = Printer::new(query, Style::Terse, None);

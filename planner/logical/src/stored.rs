@@ -4,9 +4,9 @@ use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::{Given, Purpose};
-use meridian_planner_binder::print::{Naming, Style, print, time_constants};
+use meridian_planner_binder::print::{Naming, Style, column_types, print, time_constants};
 use meridian_planner_binder::tree::Query;
-use meridian_planner_syntax::fixed_times::fix_times;
+use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_proto::catalog::Table;
 
@@ -21,15 +21,15 @@ impl Planning<'_> {
 
     /// Whether a text means here what a query has meant where it was bound.
     pub fn means(&self, text: &str, query: &Query, naming: Option<Naming<'_>>) -> bool {
-        let types = |of: &Query| of.columns().into_iter().map(|column| column.of.to_string()).collect::<Vec<_>>();
         parse_query_text(text).and_then(|tree| self.bind(&tree)).is_ok_and(|found| {
-            types(&found) == types(query) && print(&found, Style::Typed, naming) == print(query, Style::Typed, naming)
+            column_types(&found) == column_types(query)
+                && print(&found, Style::Typed, naming) == print(query, Style::Typed, naming)
         })
     }
 
     /// The text of a query as it is written, but with times that every session reads alike.
     pub fn query_with_fixed_times(&self, text: &str) -> Result<String, SqlError> {
-        fix_times(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
+        replace_literals(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
     }
 
     /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table.
@@ -39,6 +39,6 @@ impl Planning<'_> {
         let columns = self.fields_of(to);
         let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
         let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
-        fix_times(text, &time_constants(&query))
+        replace_literals(text, &time_constants(&query))
     }
 }

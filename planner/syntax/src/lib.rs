@@ -14,7 +14,7 @@ pub mod output_names;
 pub mod trees;
 pub mod statement;
 pub mod statements;
-pub mod fixed_times;
+pub mod literals;
 pub mod relation_names;
 pub mod calls;
 pub mod routines;

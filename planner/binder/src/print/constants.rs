@@ -3,6 +3,7 @@
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::Place;
 
 use super::{Style, UNPRINTABLE, path};
@@ -24,6 +25,36 @@ pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
         false
     });
     found
+}
+
+/// The places and the texts of the literals that name a relation. Only the plan looks these names up.
+#[must_use]
+pub fn relation_constants(query: &Query) -> Vec<(Place, String)> {
+    let mut found = Vec::new();
+    query.any(&mut |part, _| {
+        let named = match &part.node {
+            // A text with a place of its own is a written `::text`, which asks for a late lookup.
+            Node::Cast(text, _) if part.of == Type::Catalog(CatalogType::Regclass) && text.place.is_none() => {
+                part.place.map(|place| (place, text.as_ref()))
+            }
+            Node::Call(call) if matches!(call.function.name.as_str(), "nextval" | "currval" | "setval") => {
+                let text = call.arguments.first().filter(|_| call.function.schema.is_none());
+                text.and_then(|text| Some((text.place?, text)))
+            }
+            _ => None,
+        };
+        if let Some((place, Expr { node: Node::Constant(ScalarValue::Utf8(Some(text))), .. })) = named {
+            found.push((place, text.clone()));
+        }
+        false
+    });
+    found
+}
+
+/// The types of a query's columns, by names that depend on no search path.
+#[must_use]
+pub fn column_types(query: &Query) -> Vec<String> {
+    query.columns().iter().map(|column| name_of(&column.of, None)).collect()
 }
 
 pub(super) fn constant(value: &ScalarValue, expr: &Expr, style: Style) -> String {

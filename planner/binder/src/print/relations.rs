@@ -1,6 +1,7 @@
 //! Prints FROM, and chooses the names by which expressions find its relations and columns. No alias hides another.
 
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_syntax::name::Name;
 
 use super::constants::name_of;
 use super::{Level, Printer, UNPRINTABLE, name_list, path};
@@ -60,14 +61,16 @@ impl<'a> Printer<'a> {
 
     /// Like [`Self::own_names`], after a column is renamed.
     fn new_names(&self, source: &Source) -> Vec<String> {
-        let naming = self.naming.filter(|of| matches!(source, Source::Table { table, .. } if table.name == *of.table));
+        let naming = self.naming.filter(|naming| stored_name(source) == Some(naming.relation));
         let renamed = |name: String| naming.filter(|of| of.from == Some(&name)).map_or(name, |of| of.to.to_owned());
         self.own_names(source).into_iter().map(renamed).collect()
     }
 
     pub(super) fn column(&mut self, ColumnRef { up, relation, position }: ColumnRef) -> String {
-        if let Source::Table { table, .. } = &self.level(up).query.relations[relation].source {
-            self.used.extend(table.columns.get(position).map(|column| (table.name.clone(), column.name.clone())));
+        let source = &self.level(up).query.relations[relation].source;
+        if let Some(name) = stored_name(source) {
+            let column = self.own_names(source).into_iter().nth(position);
+            self.used.extend(column.map(|column| (name.clone(), column)));
         }
         let Shown { alias, columns, .. } = &self.level(up).relations[relation];
         columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(Some(alias), name))
@@ -140,6 +143,14 @@ impl<'a> Printer<'a> {
         }
         let arrays: Vec<_> = calls.iter().flat_map(Expr::operands).map(|array| self.expr(array)).collect();
         format!("unnest({})", arrays.join(", "))
+    }
+}
+
+fn stored_name(source: &Source) -> Option<&Name> {
+    match source {
+        Source::Table { table, .. } => Some(&table.name),
+        Source::View { name, .. } => Some(name),
+        _ => None,
     }
 }
 

@@ -105,7 +105,7 @@ impl Session {
         catalog.check_free(namespace, name)?;
         let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
         let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
-        self.redirect_views(catalog, (&object.namespace, &object.name), |_| Some(text.clone()))?;
+        self.redirect_views(catalog, (&object.namespace, &object.name), &text)?;
         self.keep_altered(moved.clone())?;
         for table in catalog.tables() {
             for column in &table.schema.columns {

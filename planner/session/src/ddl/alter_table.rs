@@ -126,7 +126,7 @@ impl Session {
             return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"));
         }
         catalog.check_free(&moved.namespace, &moved.name)?;
-        self.redirect_views(catalog, (&table.namespace, &table.name), |_| Some(path(&moved)))?;
+        self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
         self.keep_table(moved.clone())?;
         for object in catalog.objects() {
             if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {

@@ -7,10 +7,11 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
-use meridian_planner_binder::print::{Naming, used_columns};
+use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
 use meridian_planner_binder::tree::{Query, Source};
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -21,10 +22,9 @@ use meridian_proto::object::{Object, ObjectKind, View};
 
 use super::dependents::{is_relation, views_of};
 use crate::session::Session;
-use crate::transaction::pending_ddl::path;
 
 /// A view with its bound query.
-struct Reader {
+pub(crate) struct Reader {
     object: Arc<Object>,
     view: View,
     query: Query,
@@ -34,55 +34,73 @@ impl Session {
     /// The text to store for a new view. `written` finds the same relations under any search path.
     pub(crate) fn text_of_view(&self, written: &str, catalog: &StatementCatalog) -> Result<String, SqlError> {
         let planning = self.planning(catalog);
-        let query = planning.bind(parse_query_text(written)?.as_ref())?;
-        let printed = self.planning(&within_view(catalog)).printed(&query, None);
-        printed.map_or_else(|| planning.query_with_fixed_times(written), Ok)
+        let bind = |text: &str| planning.bind(parse_query_text(text)?.as_ref());
+        let qualified = |(place, text): (_, String)| {
+            let name = Name::parse(&text).ok().filter(|name| name.schema.is_none())?;
+            Some((place, path(catalog.namespace_of(&name)?, &name.name)))
+        };
+        let names: Vec<_> = relation_constants(&bind(written)?).into_iter().filter_map(qualified).collect();
+        let written = replace_literals(written, &names)?;
+        let printed = self.planning(&within_view(catalog)).printed(&bind(&written)?, None);
+        printed.map_or_else(|| planning.query_with_fixed_times(&written), Ok)
     }
 
     /// The views that name a column.
     pub(crate) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
         let column = (name_of(table), column.to_owned());
-        let readers = self.readers(table, catalog).into_iter();
+        let readers = self.readers(&column.0, catalog).into_iter();
         readers.filter(|reader| used_columns(&reader.query).contains(&column)).map(|reader| reader.object).collect()
     }
 
-    /// Keeps a table with a column that is new, renamed or dropped. Each view whose text would then mean something else
-    /// gets a new one. `from` and `to` are the column's names, and `catalog` has the table as it was.
+    /// Keeps a table with a column that is new, renamed or dropped. `from` and `to` are the column's names, and
+    /// `catalog` has the table as it was.
     pub(crate) async fn keep_columns(
         &mut self,
         table: Table,
         (from, to): (Option<&str>, Option<&str>),
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let (name, mut readers) = (name_of(&table), self.readers(&table, catalog));
-        let naming = to.map(|to| Naming { table: &name, from, to });
+        let name = name_of(&table);
+        let (readers, naming) = (self.readers(&name, catalog), to.map(|to| Naming { relation: &name, from, to }));
+        let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
+        self.keep_table(table)?;
+        self.keep_meanings(readers, &name, &columns, naming).await
+    }
+
+    /// Gives a new text to each view whose text means something else now that a relation has these columns.
+    pub(crate) async fn keep_meanings(
+        &mut self,
+        mut readers: Vec<Reader>,
+        relation: &Name,
+        columns: &[String],
+        naming: Option<Naming<'_>>,
+    ) -> Result<(), SqlError> {
         // A view can only be bound once the views below it have their new texts.
         readers.sort_by_cached_key(|reader| height(&reader.query));
-        self.keep_table(table.clone())?;
-        for Reader { object, view, query } in readers {
+        for reader in readers {
             let after = within_view(&self.describing_catalog(false).await?);
             let planning = self.planning(&after);
-            if uninterrupted(|| planning.means(&view.query, &query, naming)) {
+            if uninterrupted(|| planning.means(&reader.view.query, &reader.query, naming)) {
                 continue;
             }
-            let printed = uninterrupted(|| planning.printed(&query, naming));
-            let query = printed.map_or_else(|| shielded(&view.query, &query, &table, naming), Ok)?;
-            let kind = ObjectKind::View(View { query, ..view });
-            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
+            let printed = uninterrupted(|| planning.printed(&reader.query, naming));
+            let query = printed.map_or_else(|| shielded(&reader, relation, columns, naming), Ok)?;
+            let kind = ObjectKind::View(View { query, ..reader.view });
+            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&reader.object) }))?;
         }
         Ok(())
     }
 
-    /// The views of a table, without those that cannot be read anyway.
-    fn readers(&self, table: &Table, catalog: &StatementCatalog) -> Vec<Reader> {
+    /// The views of a relation, without those that cannot be read anyway.
+    pub(crate) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
         let inner = within_view(catalog);
         let reader = |object: Arc<Object>| {
             let ObjectKind::View(view) = object.kind.clone() else { return None };
-            let query =
-                uninterrupted(|| self.planning(&inner).bind(parse_query_text(&view.query).ok()?.as_ref()).ok())?;
-            Some(Reader { object, view, query })
+            let tree = parse_query_text(&view.query).ok()?;
+            Some(Reader { object, view, query: uninterrupted(|| self.planning(&inner).bind(&tree).ok())? })
         };
-        views_of(catalog, &table.namespace, &table.name).into_iter().filter_map(reader).collect()
+        let namespace = relation.schema.as_deref().unwrap_or(PUBLIC);
+        views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect()
     }
 
     /// Prepares and checks the new defaults, checks and generated columns of a table. Those that `catalog` has already
@@ -139,16 +157,20 @@ fn height(query: &Query) -> usize {
     most
 }
 
-/// For a query that cannot be printed: its text with a subquery in place of the table, which has the used columns under
-/// their former names.
-fn shielded(text: &str, query: &Query, table: &Table, naming: Option<Naming<'_>>) -> Result<String, SqlError> {
-    let (name, used) = (name_of(table), used_columns(query));
-    let mut items = Vec::new();
-    for column in &table.schema.columns {
-        let old = naming.filter(|of| of.to == column.name).map_or(Some(column.name.as_str()), |of| of.from);
+/// For a query that cannot be printed: its text with a subquery in place of the relation, which has the used columns
+/// under their former names.
+fn shielded(reader: &Reader, name: &Name, columns: &[String], naming: Option<Naming<'_>>) -> Result<String, SqlError> {
+    let (used, mut items) = (used_columns(&reader.query), Vec::new());
+    for column in columns {
+        let old = naming.filter(|of| of.to == column).map_or(Some(column.as_str()), |of| of.from);
         let old = old.filter(|old| used.contains(&(name.clone(), (*old).to_owned())));
-        items.extend(old.map(|old| format!("{} AS {}", quote_identifier(&column.name), quote_identifier(old))));
+        items.extend(old.map(|old| format!("{} AS {}", quote_identifier(column), quote_identifier(old))));
     }
-    let subquery = format!("(SELECT {} FROM {})", items.join(", "), path(table));
-    map_relations(text, &mut |read| is_relation(read, &table.namespace, &table.name).then(|| subquery.clone()))
+    let namespace = name.schema.as_deref().unwrap_or(PUBLIC);
+    let subquery = format!("(SELECT {} FROM {})", items.join(", "), path(namespace, &name.name));
+    map_relations(&reader.view.query, &mut |read| is_relation(read, namespace, &name.name).then(|| subquery.clone()))
+}
+
+fn path(namespace: &str, name: &str) -> String {
+    format!("{}.{}", quote_identifier(namespace), quote_identifier(name))
 }

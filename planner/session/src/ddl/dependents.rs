@@ -177,18 +177,17 @@ impl Session {
         self.keep_table(table)
     }
 
-    /// Makes views read another text in place of a relation. `replacement` gets a view's query.
+    /// Makes views read a relation by its new name, which is `text`.
     pub(crate) fn redirect_views(
         &mut self,
         catalog: &StatementCatalog,
         (namespace, name): (&str, &str),
-        replacement: impl Fn(&str) -> Option<String>,
+        text: &str,
     ) -> Result<(), SqlError> {
         for object in views_of(catalog, namespace, name) {
             let ObjectKind::View(view) = &object.kind else { continue };
-            let Some(text) = replacement(&view.query) else { continue };
             let query =
-                map_relations(&view.query, &mut |read| is_relation(read, namespace, name).then(|| text.clone()))?;
+                map_relations(&view.query, &mut |read| is_relation(read, namespace, name).then(|| text.to_owned()))?;
             self.keep(Command::AlterObject(Object {
                 kind: ObjectKind::View(View { query, ..view.clone() }),
                 ..Object::clone(&object)

@@ -33,7 +33,7 @@ ALTER TABLE mended DROP COLUMN v;
 ALTER TABLE r DROP COLUMN spare;
 SELECT * FROM bad;
 
--- Each form has a spelling. Only a printed text names the schema with the column's relation.
+-- Each form has a spelling. Only a printed text names a column with its relation.
 CREATE TYPE mood AS ENUM ('sad', 'glad');
 CREATE TABLE f (id int PRIMARY KEY, t timestamptz, n numeric(6, 2), x float8, w varchar(9), c char(3), a int[], j jsonb, e mood);
 INSERT INTO f VALUES (1, '2024-01-01 10:00+00', 1.5, 0.1, 'it''s', 'a', '{1,2}', '{"k": [1]}', 'sad'),
@@ -61,6 +61,26 @@ SELECT * FROM f6 ORDER BY 1;
 SELECT * FROM f7 ORDER BY 1;
 SELECT * FROM f8 ORDER BY 1, 2;
 SELECT * FROM f9 ORDER BY 1;
+
+-- Names in constants and casts are resolved at CREATE.
+CREATE SEQUENCE q;
+CREATE VIEW named AS SELECT nextval('q') AS n, 'f'::regclass::text AS r, 'sad'::temper AS e;
+SET search_path = public;
+SELECT n, r, e::text FROM s.named;
+SET search_path = s;
+
+-- A continuous aggregate keeps its meaning, and a text from which a dump can create it again.
+--! CREATE TABLE m (time timestamptz NOT NULL, v int);
+--! SELECT created FROM create_hypertable('m', 'time');
+--! CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time) AS day, sum(v) AS total FROM m GROUP BY day;
+--! CREATE MATERIALIZED VIEW weekly WITH (timescaledb.continuous) AS SELECT time_bucket('7 days', day), sum(total) FROM daily GROUP BY 1;
+--! ALTER TABLE m ADD COLUMN day int;
+--! ALTER MATERIALIZED VIEW daily RENAME COLUMN total TO amount;
+--! INSERT INTO m VALUES ('2024-01-01 10:00+00', 1, 1), ('2024-01-01 11:00+00', 2, 2);
+--! CALL refresh_continuous_aggregate('daily', NULL, NULL);
+--! CALL refresh_continuous_aggregate('weekly', NULL, NULL);
+--! SELECT amount, sum, pg_get_viewdef('weekly'::regclass) LIKE '%sum(daily.amount)%FROM s.daily GROUP%' FROM daily, weekly;
+--> 3|3|t
 
 -- Constants are read at CREATE.
 SET TIME ZONE 'Asia/Tokyo';

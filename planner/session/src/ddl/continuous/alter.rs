@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::print::Naming;
 use meridian_planner_catalog::continuous::{Aggregate, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::bucketed::BucketedQuery;
@@ -70,8 +71,7 @@ impl Session {
                 self.change_object(object, &ObjectChange::Own(owner.clone()), catalog).await
             }
             [TableAction::RenameColumn { from, to }] => {
-                self.rename_in_view(object, from, to, catalog)?;
-                self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
+                Box::pin(self.rename_in_aggregate(aggregate, from, to, catalog)).await?;
                 self.store_columns(aggregate.materialization.id, cancel).await
             }
             [index] if is_plain_index(index) => {
@@ -81,25 +81,22 @@ impl Session {
         }
     }
 
-    /// Views on top keep reading the column by its former name.
-    fn rename_in_view(
+    /// Renames a column of the view and of its materialization.
+    async fn rename_in_aggregate(
         &mut self,
-        object: &Object,
+        aggregate: &Aggregate,
         from: &str,
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let mut renamed = object.clone();
+        let mut renamed = Object::clone(&aggregate.object);
+        let name = Name { schema: Some(renamed.namespace.clone()), name: renamed.name.clone() };
         let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
-        let before = view.columns.clone();
-        to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &object.name))?);
-        let items = view.columns.iter().zip(&before);
-        let items: Vec<_> =
-            items.map(|(new, old)| format!("{} AS {}", quote_identifier(new), quote_identifier(old))).collect();
-        let (namespace, name) = (quote_identifier(&object.namespace), quote_identifier(&object.name));
-        let subquery = format!("(SELECT {} FROM {namespace}.{name})", items.join(", "));
-        self.redirect_views(catalog, (&object.namespace, &object.name), |_| Some(subquery.clone()))?;
-        self.keep(Command::AlterObject(renamed))
+        to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &name.name))?);
+        let (readers, columns) = (self.readers(&name, catalog), view.columns.clone());
+        self.keep(Command::AlterObject(renamed))?;
+        self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
+        self.keep_meanings(readers, &name, &columns, Some(Naming { relation: &name, from: Some(from), to })).await
     }
 
     /// Makes all buckets stale in the aggregates whose materializations were truncated.

@@ -1,5 +1,5 @@
-//! Replaces the time constants of a stored text. PostgreSQL reads a constant once, at CREATE. A stored text would be
-//! read again with the time zone, the date style and the clock of each session.
+//! Replaces the literals of a stored text. PostgreSQL reads a constant once, at CREATE. A stored text would be
+//! read again with the time zone, the date style, the clock and the search path of each session.
 
 use datafusion::sql::sqlparser::tokenizer::{Location, Token};
 use meridian_planner_base::error::{Place, SqlError};
@@ -7,7 +7,7 @@ use meridian_planner_base::error::{Place, SqlError};
 use crate::tokens::tokenize;
 
 /// The text with other contents in the quoted literals at these places.
-pub fn fix_times(text: &str, times: &[(Place, String)]) -> Result<String, SqlError> {
+pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<String, SqlError> {
     let mut fixed = text.to_owned();
     for token in tokenize(text)?.iter().rev() {
         let (start, end) = (token.span.start, token.span.end);
@@ -16,8 +16,11 @@ pub fn fix_times(text: &str, times: &[(Place, String)]) -> Result<String, SqlErr
             token.token,
             Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_) | Token::DollarQuotedString(_)
         );
-        if let Some((_, time)) = times.iter().find(|(place, _)| is_literal && is_here(place)) {
-            fixed.replace_range(offset_of(text, start)..offset_of(text, end), &format!("'{time}'"));
+        if let Some((_, content)) = contents.iter().find(|(place, _)| is_literal && is_here(place)) {
+            fixed.replace_range(
+                offset_of(text, start)..offset_of(text, end),
+                &format!("'{}'", content.replace('\'', "''")),
+            );
         }
     }
     Ok(fixed)
