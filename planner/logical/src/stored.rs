@@ -1,4 +1,4 @@
-//! Definitions that the catalog keeps as SQL. PostgreSQL resolves their names and reads their constants once, at CREATE.
+//! Definitions that the catalog keeps as SQL. PostgreSQL resolves their names and constants once, at CREATE.
 
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;

@@ -1,11 +1,11 @@
 //! DDL statements, and their shared steps: IF EXISTS, checks of expressions, and proposals to the catalog.
 
 pub(crate) mod constraints;
+mod create_table;
+pub(crate) mod alter_column;
 mod dependents;
 mod definitions;
 mod objects;
-mod create_table;
-pub(crate) mod alter_column;
 mod continuous;
 mod alter_table;
 mod alter_object;

@@ -39,7 +39,7 @@ CREATE TABLE f (id int PRIMARY KEY, t timestamptz, n numeric(6, 2), x float8, w 
 INSERT INTO f VALUES (1, '2024-01-01 10:00+00', 1.5, 0.1, 'it''s', 'a', '{1,2}', '{"k": [1]}', 'sad'),
     (2, '2024-01-02 10:00+00', -2, 1e30, 'b\c', 'bc', '{3}', '{}', 'glad');
 CREATE FUNCTION plus(a int, b int DEFAULT 1, c int DEFAULT 2) RETURNS int LANGUAGE sql AS 'SELECT a + b + c';
-CREATE VIEW f1 AS SELECT id, -id AS neg, n * 1.50 - -1 AS p, x / 3 AS q, w || 'x' AS ww, c = 'a ' AS cc, n::int AS i, 'abcd'::varchar(2) AS cut, NULL AS nothing, 5000000000 AS big FROM f;
+CREATE VIEW f1 AS SELECT id, -id AS neg, n * 1.50 - -1 AS p, x / 3 AS q, w || 'x' AS ww, c = 'a ' AS cc, n::int AS i, 'abcd'::varchar(2) AS cut, NULL AS nothing, 5000000000 AS big, unnest(ARRAY[id]) AS u FROM f;
 CREATE VIEW f2 AS SELECT id, extract(day FROM t) AS d, position('t' IN w) AS p, substring(w FROM 2 FOR 2) AS s, trim(w) AS tr, overlay(w PLACING 'x' FROM 1) AS o, t AT TIME ZONE 'Asia/Tokyo' AS z, left(w, 1) AS l, current_date > date '2020-01-01' AS late, plus(id, c => 5) FROM f;
 CREATE VIEW f3 AS SELECT id, w LIKE 'i%' AS l, w NOT ILIKE 'B%' AS nl, w SIMILAR TO 'i%' AS s, id BETWEEN 1 AND 1 AS b, id NOT IN (2, 3) AS i, id = ANY (a) AS q, x IS NOT DISTINCT FROM 1 AS d, e > 'sad' AS g, (id, n) < (2, 0) AS rows FROM f;
 CREATE VIEW f4 AS SELECT id, a[1] AS one, a[1:1] AS part, ARRAY[id, 2] AS made, j -> 'k' ->> 0 AS k, CASE id WHEN 1 THEN 'a' ELSE w END AS c, coalesce(n, 0) AS n, nullif(id, 1) AS z, ARRAY(SELECT id FROM f ORDER BY 1) AS ids, jsonb_build_object('a', id) AS o FROM f;
@@ -47,7 +47,7 @@ CREATE VIEW f5 AS SELECT id, count(*) AS n, sum(DISTINCT n) FILTER (WHERE x > 0)
 CREATE VIEW f6 AS SELECT id, sum(id) OVER (ORDER BY t RANGE '1 day' PRECEDING) AS s, lag(w) OVER o AS l, count(*) OVER (PARTITION BY e ORDER BY id ROWS BETWEEN 1 PRECEDING AND UNBOUNDED FOLLOWING) AS c FROM f WINDOW o AS (ORDER BY id);
 CREATE VIEW f7 AS WITH RECURSIVE up(id) AS (SELECT min(id) FROM f UNION ALL SELECT id + 1 FROM up WHERE id < 3) SELECT * FROM up UNION (SELECT id FROM f ORDER BY t LIMIT 1) EXCEPT VALUES (2) ORDER BY 1 DESC OFFSET 0;
 CREATE VIEW f8 AS SELECT id, u, o, g, k, y.z FROM f, unnest(a) WITH ORDINALITY AS p(u, o), generate_series(1, 1) g, jsonb_to_record('{"k": 1}') AS q(k int), LATERAL (SELECT id + 1 AS z) y;
-CREATE VIEW f9 AS SELECT DISTINCT ON (e) id, w, unnest(a) AS u, (SELECT max(id) FROM f WHERE id < g.id) AS m FROM f g WHERE id >= ALL (SELECT 1) GROUP BY id ORDER BY e, t, u FETCH FIRST 2 ROWS WITH TIES;
+CREATE VIEW f9 AS SELECT DISTINCT ON (e) id, w, (SELECT max(id) FROM f WHERE id < g.id) AS m FROM f g WHERE id >= ALL (SELECT 1) GROUP BY id ORDER BY e, t FETCH FIRST 2 ROWS WITH TIES;
 --! SELECT viewname FROM pg_views WHERE viewname ~ '^f[0-9]' AND definition !~ '[fg]\.id' UNION ALL SELECT 'none';
 --> none
 ALTER TABLE f RENAME id TO key;
@@ -86,7 +86,7 @@ SET search_path = s;
 SET TIME ZONE 'Asia/Tokyo';
 SET datestyle = 'ISO, DMY';
 CREATE VIEW since AS SELECT timestamptz '2024-01-01 20:00+00' >= '2024-01-02' AS x, date '01/02/2024' AS d;
-CREATE TABLE t (id int, until timestamptz DEFAULT '2030-01-01', made timestamptz(3) DEFAULT 'now', d date DEFAULT '01/02/2024',
+CREATE TABLE t (id int, until timestamptz DEFAULT '2030-01-01', d date DEFAULT '01/02/2024',
     at timestamptz CHECK (at > '2024-01-01'), late bool GENERATED ALWAYS AS (at > timestamptz '2024-01-01 03:00') STORED);
 ALTER TABLE t ADD COLUMN added timestamptz DEFAULT '2031-01-01'::timestamptz, ADD CHECK (at < '2025-01-01');
 SET TIME ZONE 'UTC';
@@ -95,5 +95,8 @@ SELECT * FROM since;
 INSERT INTO t (id, at) VALUES (1, '2023-12-31 20:00') RETURNING until, d, late, added;
 INSERT INTO t (id, at) VALUES (2, '2024-12-31 20:00');
 --> error 23514
-INSERT INTO t (id) VALUES (3);
-SELECT count(DISTINCT made) FROM t;
+CREATE TABLE once (id int, made timestamptz(3) DEFAULT 'now');
+INSERT INTO once VALUES (1);
+SELECT 1 FROM pg_sleep(0.01);
+INSERT INTO once VALUES (2);
+SELECT count(DISTINCT made) FROM once;
