@@ -15,7 +15,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_binder::types::{OID, Type};
+use meridian_planner_binder::types::{OID, Type, Typmod};
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
@@ -41,6 +41,9 @@ use crate::settings::texts;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
 use crate::transaction::temporary::Temporary;
+
+/// The greatest length of a char(n) in PostgreSQL.
+const CHARACTERS_MAX: u32 = 10_485_760;
 
 /// A query that is ready to be executed.
 pub(crate) struct PlannedQuery {
@@ -435,7 +438,11 @@ pub(crate) fn analyse(
 
 /// Adds the types that the binder has given to parameters, as clients send them. Texts may still get another.
 pub(crate) fn learn_of(planning: &Planning, known: &mut Vec<Option<SqlType>>) {
-    let sent_as = |of: Option<Type>| of.map_or(SqlType::Text, |of| of.sql_type(None));
+    let sent_as = |of: Option<Type>| match of {
+        // Values of char(n) lose their padding when they are read. No length may refuse one.
+        Some(of) if *of.innermost() == Type::Char => of.sql_type(Some(Typmod::Length(CHARACTERS_MAX))),
+        of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
+    };
     learn_all(known, planning.parameter_types().into_iter().map(sent_as).collect());
 }
 

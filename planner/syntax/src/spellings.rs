@@ -16,6 +16,9 @@ use crate::walk::WalkMut;
 /// The table hint that stands for ONLY, which sqlparser does not know.
 const ONLY_HINT: &str = "meridian.only";
 
+/// Stands for the schema of a name that means a table on the search path, although a CTE has the same name.
+pub const NO_CTE: &str = "\u{1}table";
+
 /// The name of the argument that is written after VARIADIC.
 pub const VARIADIC: &str = "meridian.variadic";
 /// The qualifier of a last name in the list of USING, which stands for the alias in `USING (id) AS j`.

@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 
 use super::Binder;
@@ -49,7 +50,9 @@ impl Binder<'_> {
     /// The values that an item of a row or a select list stands for. `t.*` has several.
     pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<Expr>> {
         match item {
-            ast::Expr::QualifiedWildcard(name, _) => Ok(self.wildcard(name)?.into_iter().map(|(_, of)| of).collect()),
+            ast::Expr::QualifiedWildcard(name, _) => {
+                Ok(self.wildcard(name)?.into_iter().filter(|(name, _)| !is_added(name)).map(|(_, of)| of).collect())
+            }
             other => Ok(vec![self.expr(other)?]),
         }
     }

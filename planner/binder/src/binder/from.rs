@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{self, TableFactor};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
-use meridian_planner_syntax::spellings::is_only;
+use meridian_planner_syntax::spellings::{NO_CTE, is_only};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 
@@ -93,6 +93,7 @@ impl Binder<'_> {
     ) -> Result<(Vec<Field>, Source)> {
         let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
         let catalog = self.catalog;
+        let name = &Name { schema: name.schema.clone().filter(|schema| schema != NO_CTE), name: name.name.clone() };
         let found = match cte {
             Some(found) => found,
             None => match catalog.relation(name)? {

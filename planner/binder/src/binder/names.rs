@@ -8,6 +8,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
@@ -147,6 +148,7 @@ impl Binder<'_> {
 
     pub(super) fn whole_row(&mut self, found: ItemRef) -> Expr {
         let (mut columns, item) = (self.columns_of(found), self.item(found));
+        columns.retain(|(name, _)| !is_added(name));
         if item.is_scalar && columns.len() == 1 {
             return columns.remove(0).1;
         }

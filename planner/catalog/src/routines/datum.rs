@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray, new_null_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Field, Int32Type};
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::record_field;
@@ -82,7 +82,25 @@ impl Datum {
     /// Brings values into the Arrow type that columns of their SQL type have.
     pub fn new(values: &ArrayRef, of: Type) -> Result<Self, SqlError> {
         let wanted = of.sql.arrow();
-        Ok(Self { values: if *values.data_type() == wanted { Arc::clone(values) } else { cast(values, &wanted)? }, of })
+        let is_unlimited = |of: &SqlType| matches!(of, SqlType::Numeric(None));
+        let values = match (SqlType::of_arrow(values.data_type()), &of.sql) {
+            _ if *values.data_type() == wanted => Arc::clone(values),
+            // A plan holds numerics as decimals where they fit, and Arrow has no cast from those.
+            (Some(held), sql)
+                if is_unlimited(sql) || matches!(sql, SqlType::Array(element) if is_unlimited(element)) =>
+            {
+                let (format, mut builder) = (Format::default(), ColumnBuilder::new(sql, values.len()));
+                for row in 0..values.len() {
+                    match to_text(&held, values, row, &format) {
+                        Some(text) => builder.push_text(text.as_bytes(), &format)?,
+                        None => builder.push_null(),
+                    }
+                }
+                builder.finish()
+            }
+            _ => cast(values, &wanted)?,
+        };
+        Ok(Self { values, of })
     }
 
     pub fn null(of: &Type) -> Self {

@@ -14,6 +14,7 @@ use meridian_proto::SqlType;
 
 use super::value::Typed;
 use super::{Frame, Lowering, Result, Rows, Value, projected};
+use crate::functions::convert::from_text;
 
 impl Lowering<'_> {
     /// The plan of a statement's query, and its columns.
@@ -78,6 +79,12 @@ impl Lowering<'_> {
         let typmod = column.typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
         let of = if matches!(column.of, Type::Char | Type::Enum(_)) { &Type::Text } else { &column.of };
         let value = self.cast(value, from.into(), Typed { of, typmod })?;
+        if let (Some(_), Some(Typmod::Length(_))) = (column.of.element(), column.typmod) {
+            // Only the reader of an array's text checks the lengths of its elements.
+            let text = self.output(value, Typed::plain(&Type::Text.array()))?;
+            let (wanted, format) = (column.of.sql_type(column.typmod), &self.statement.environment.format);
+            return Ok(Value { data_type: wanted.arrow(), expr: from_text(text.expr, wanted, format) });
+        }
         self.represent(value, &Typed::from(column).arrow())
     }
 

@@ -6,8 +6,9 @@ use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 
-use super::update_delete::{Target, has_query, select, value_name};
+use super::update_delete::{Target, any_expression, has_query, select, value_name};
 use crate::name::identifier;
+use crate::output_names;
 use crate::walk::visit_expressions_mut;
 
 /// Name of the relation with the written rows.
@@ -82,24 +83,63 @@ impl Returning {
                 items.extend(columns.into_iter().map(column).map(ast::SelectItem::UnnamedExpr));
             }
         }
+        // A bare name is a whole row if no column has it.
+        let mut rows: Vec<String> =
+            factors(others).filter_map(shown_name).chain([&self.target.shown]).map(identifier).collect();
+        rows.retain(|name| table.schema.position(name).is_none() && any_expression(&items, |expr| is_name(expr, name)));
+        if !rows.is_empty() {
+            let columns = columns_of(&select("SELECT *", self.with.clone(), |all| all.from = others.to_vec())?)?;
+            rows.retain(|name| !columns.contains(name));
+        }
         let mut carried = Vec::new();
-        items.iter_mut().filter(|item| !has_query(&**item)).for_each(|item| self.carry(table, item, &mut carried));
+        for item in items.iter_mut().filter(|item| !has_query(&**item)) {
+            self.carry(table, &rows, item, &mut carried)?;
+        }
         Ok((Self { items, ..self.clone() }, carried))
     }
 
-    fn carry(&self, table: &Table, item: &mut ast::SelectItem, carried: &mut Vec<ast::Expr>) {
-        if let ast::SelectItem::UnnamedExpr(expr) = item
-            && let Some(alias) = column_name(expr).cloned()
-        {
+    fn carry(
+        &self,
+        table: &Table,
+        rows: &[String],
+        item: &mut ast::SelectItem,
+        carried: &mut Vec<ast::Expr>,
+    ) -> Result<(), SqlError> {
+        if let ast::SelectItem::UnnamedExpr(expr) = item {
+            let alias = ast::Ident::with_quote('"', output_names::column_name(expr));
             *item = ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias };
         }
+        let ast::SelectItem::ExprWithAlias { expr: value, .. } = item else { return Ok(()) };
+        let shown = identifier(&self.target.shown);
+        let is_row = |expr: &ast::Expr| rows.iter().any(|name| is_name(expr, name));
+        let is_own = |expr: &ast::Expr| {
+            self.target.has_column(table, expr) == Some(true) || (is_row(expr) && is_name(expr, &shown))
+        };
+        let mut take = |expr: &mut ast::Expr| {
+            carried.push(std::mem::replace(expr, ast::Expr::Identifier(value_name(carried.len()))));
+        };
+        // A row cannot be carried, but a value that is computed from it can.
+        if any_expression(value, |expr| is_row(expr) && !is_own(expr)) {
+            if any_expression(value, is_own) || value.to_string().contains(".*") {
+                let message =
+                    "an item of RETURNING with the whole row of another table cannot also read the changed one";
+                return Err(SqlError::unsupported(message));
+            }
+            take(value);
+            return Ok(());
+        }
         let _: ControlFlow<()> = visit_expressions_mut(item, |expr| {
-            if self.target.has_column(table, expr) == Some(false) {
-                carried.push(std::mem::replace(expr, ast::Expr::Identifier(value_name(carried.len()))));
+            if self.target.has_column(table, expr).is_some() && !is_own(expr) {
+                take(expr);
             }
             ControlFlow::Continue(())
         });
+        Ok(())
     }
+}
+
+fn is_name(expr: &ast::Expr, name: &str) -> bool {
+    matches!(expr, ast::Expr::Identifier(own) if identifier(own) == name)
 }
 
 fn column_name(expr: &ast::Expr) -> Option<&ast::Ident> {

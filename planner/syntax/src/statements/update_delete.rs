@@ -7,11 +7,12 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
+use meridian_proto::schema::HIDDEN_PREFIX;
 use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use super::returning::Returning;
 use crate::name::{Name, identifier, object_name};
-use crate::spellings::{CONDITION_QUOTE, is_only};
+use crate::spellings::{CONDITION_QUOTE, NO_CTE, is_only};
 use crate::statement::{ConflictTarget, ConflictUpdate, OnConflict, Statement};
 use crate::tokens::Cursor;
 use crate::trees::{parse_expression, parse_query_text, parse_sql};
@@ -19,6 +20,9 @@ use crate::walk::{visit_expressions, visit_expressions_mut, visit_relations};
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
 pub const ROW_NUMBER: &str = "meridian.row";
+
+/// Start of the names of columns that are computed or carried along.
+const VALUE: &str = "meridian.value";
 
 /// Name of the relation with all stored columns of a target that has hidden ones.
 pub const STORED: &str = "meridian.stored";
@@ -55,6 +59,16 @@ impl Target {
     pub(crate) fn of_factor(factor: &ast::TableFactor) -> Result<Self, SqlError> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Err(no_table()) };
         Ok(Self { is_only: is_only(factor), ..Self::try_new(name, alias.as_ref().map(|alias| &alias.name))? })
+    }
+
+    /// The table's name in a query with these CTEs. None of them can be the target.
+    pub(crate) fn beside(&self, with: &Option<ast::With>) -> ast::ObjectName {
+        let mut name = self.written.clone();
+        let mut ctes = with.iter().flat_map(|with| &with.cte_tables);
+        if self.name.schema.is_none() && ctes.any(|cte| identifier(&cte.alias.name) == self.name.name) {
+            name.0.insert(0, ast::ObjectNamePart::Identifier(ast::Ident::with_quote('"', NO_CTE)));
+        }
+        name
     }
 
     /// Whether an expression is a column of the table; `None` if it is no column at all.
@@ -104,7 +118,7 @@ impl Change {
     /// values.
     pub fn rows(&self, table: &Table, carried: &[ast::Expr], is_numbered: bool) -> Result<ast::Query, SqlError> {
         let has_hidden = table.schema.columns.iter().any(|column| column.is_hidden());
-        let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.written.to_string() };
+        let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.beside(&self.with).to_string() };
         let shown = &self.target.shown;
         let mut rows = format!("{name} AS {shown}");
         if is_numbered {
@@ -340,7 +354,12 @@ pub(crate) fn numbered_items<'a>(values: impl Iterator<Item = &'a ast::Expr>) ->
 }
 
 pub fn value_name(index: usize) -> ast::Ident {
-    ast::Ident::with_quote('"', format!("meridian.value{index}"))
+    ast::Ident::with_quote('"', format!("{VALUE}{index}"))
+}
+
+/// Whether a statement's own queries have added a column to a table, so that it is no field of the table's rows.
+pub fn is_added(column: &str) -> bool {
+    column == ROW_NUMBER || column.starts_with(VALUE) || column.starts_with(HIDDEN_PREFIX)
 }
 
 pub fn all_of(conditions: impl Iterator<Item = ast::Expr>) -> Option<ast::Expr> {

@@ -239,6 +239,9 @@ fn insert_source(mut query: Box<ast::Query>, with: Option<ast::With>) -> Result<
 fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlError> {
     let target = Target::of_factor(&parsed.table)?;
     target.unqualify(&mut parsed);
+    if let ast::TableFactor::Table { name, .. } = &mut parsed.table {
+        *name = target.beside(&with);
+    }
     let from = |relation: ast::TableFactor| vec![ast::TableWithJoins { relation, joins: Vec::new() }];
     let partner = select("SELECT 1", None, |select| {
         (select.from, select.selection) = (from(parsed.table), Some(*parsed.on.clone()))

@@ -80,5 +80,5 @@ SELECT id, unnest(ARRAY['x', 'y', 'z', 'u', 'v', 'w']) FROM readings ORDER BY id
 --> t|t|t|t|{}
 --! SELECT count(generate_series(1, 3));
 --> 3
---! WITH new AS (SELECT 8 AS id, NULL AS v UNION ALL SELECT 9, NULL) INSERT INTO readings SELECT * FROM new RETURNING id;
---> 8; 9
+--! WITH new AS (SELECT 8 AS id, NULL AS v UNION ALL SELECT 9, NULL) INSERT INTO readings SELECT * FROM new RETURNING v IS NULL;
+--> t; t
