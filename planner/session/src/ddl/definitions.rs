@@ -103,7 +103,7 @@ impl Session {
         views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect()
     }
 
-    /// Prepares and checks the new defaults, checks and generated columns of a table. Those that `catalog` has already
+    /// Prepares and checks the new defaults, checks, keys and generated columns of a table. Those that `catalog` has
     /// stay as they are: an older release's `DEFAULT 'now'` must not stop at the time of an unrelated change.
     pub(crate) fn define_expressions(&self, table: &mut Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         self.qualify_expressions(table, catalog);
@@ -120,8 +120,14 @@ impl Session {
         }
         for constraint in &mut table.constraints {
             let is_new = before.as_ref().is_none_or(|before| !before.constraints.contains(constraint));
-            if let (true, ConstraintKind::Check(text)) = (is_new, &mut constraint.kind) {
-                fix(text, Assignment::to(Clause::Check, &[]))?;
+            match &mut constraint.kind {
+                ConstraintKind::Check(text) if is_new => fix(text, Assignment::to(Clause::Check, &[]))?,
+                ConstraintKind::Key(key) if is_new => {
+                    for text in key.parts.iter_mut().chain(&mut key.condition) {
+                        fix(text, Assignment::to(Clause::IndexExpression, &[]))?;
+                    }
+                }
+                _ => {}
             }
         }
         for generated in &mut table.generated {

@@ -32,3 +32,14 @@ CREATE FUNCTION half() RETURNS numeric LANGUAGE sql AS 'SELECT 1.5';
 CREATE FUNCTION priced() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE one numeric := 1; list numeric[] := ARRAY[2.5]; BEGIN NEW.price := 2.5; NEW.price := NEW.price + one + list[1] + half() + (row_to_json(NEW) ->> 'id')::int; RETURN NEW; END $$;
 CREATE TRIGGER priced BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION priced();
 INSERT INTO t (id) VALUES (3) RETURNING price;
+
+-- A partial key covers the same rows for every session.
+SET timezone = 'Asia/Tokyo';
+CREATE TABLE events (id int, at timestamptz);
+CREATE UNIQUE INDEX ON events (id) WHERE at >= '2024-01-02';
+INSERT INTO events VALUES (1, '2024-01-01 20:00+00');
+INSERT INTO events VALUES (1, '2024-01-03') ON CONFLICT (id) WHERE at >= '2024-01-02' DO NOTHING;
+SET timezone = 'UTC';
+INSERT INTO events VALUES (1, '2024-01-01 21:00+00');
+--> error 23505
+RESET timezone;

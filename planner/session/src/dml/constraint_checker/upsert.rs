@@ -80,7 +80,7 @@ impl Upsert {
         catalog: &StatementCatalog,
         parameters: &[ScalarValue],
     ) -> Result<Self, SqlError> {
-        let arbiters = arbiters(table, &conflict.target)?;
+        let arbiters = arbiters(table, &conflict.target, &session.planning(catalog))?;
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, update: None }) };
         check_updatable(table, &update.values)?;
         let (given, update) = (changed_positions(update, table)?, update.resolved(table, &conflict.shown)?);
@@ -221,7 +221,7 @@ pub(crate) fn learn_types(
     Ok(())
 }
 
-fn arbiters(table: &Table, target: &ConflictTarget) -> Result<Vec<String>, SqlError> {
+fn arbiters(table: &Table, target: &ConflictTarget, planning: &Planning) -> Result<Vec<String>, SqlError> {
     match target {
         ConflictTarget::Any => Ok(keys_of(table).map(|(constraint, _)| constraint.name.clone()).collect()),
         ConflictTarget::Constraint(name) => {
@@ -232,7 +232,13 @@ fn arbiters(table: &Table, target: &ConflictTarget) -> Result<Vec<String>, SqlEr
             };
             Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
         }
-        ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()),
+        ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()).or_else(|missing| {
+            // A key is stored with its times as its own session has read them.
+            let to = Assignment::to(Clause::IndexExpression, &[]);
+            let fixed = |text: &String| planning.value_with_fixed_times(text, table, to).map_err(|_| missing.clone());
+            let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
+            inferred(table, &parts, condition.as_ref().map(fixed).transpose()?.as_deref())
+        }),
     }
 }
 
