@@ -48,7 +48,7 @@ use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{ChunkId, JobId, Refusal, SqlType, TableId};
+use meridian_proto::{ChunkId, JobId, Refusal, TableId};
 
 use crate::plan_cache::tests::check_kept;
 
