@@ -26,6 +26,7 @@ use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_syntax::statement::{ExplainOptions, Query, Statement};
+use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
 use tokio::time::Instant;
@@ -41,9 +42,6 @@ use crate::settings::texts;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
 use crate::transaction::temporary::Temporary;
-
-/// The greatest length of a char(n) in PostgreSQL.
-const CHARACTERS_MAX: u32 = 10_485_760;
 
 /// A query that is ready to be executed.
 pub(crate) struct PlannedQuery {
@@ -440,7 +438,7 @@ pub(crate) fn analyse(
 pub(crate) fn learn_of(planning: &Planning, known: &mut Vec<Option<SqlType>>) {
     let sent_as = |of: Option<Type>| match of {
         // Values of char(n) lose their padding when they are read. No length may refuse one.
-        Some(of) if *of.innermost() == Type::Char => of.sql_type(Some(Typmod::Length(CHARACTERS_MAX))),
+        Some(of) if *of.innermost() == Type::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
         of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
     };
     learn_all(known, planning.parameter_types().into_iter().map(sent_as).collect());

@@ -17,7 +17,7 @@ pub fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
 }
 
 const NUMERIC_DIGITS_MAX: u64 = 38;
-const VARCHAR_LENGTH_MAX: u64 = 10_485_760;
+pub const VARCHAR_LENGTH_MAX: u32 = 10_485_760;
 
 /// The SQL type for a type name.
 pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
@@ -127,7 +127,9 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
         Some(CharacterLength::IntegerLength { length: 0, .. }) => {
             Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar must be at least 1"))
         }
-        Some(CharacterLength::IntegerLength { length, .. }) if length <= VARCHAR_LENGTH_MAX => Ok(Some(length as u32)),
+        Some(CharacterLength::IntegerLength { length, .. }) if length <= VARCHAR_LENGTH_MAX.into() => {
+            Ok(Some(length as u32))
+        }
         Some(_) => Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar cannot exceed 10485760")),
     }
 }

@@ -86,13 +86,13 @@ pub enum Pattern {
     Object,
     /// The name of a time zone, where a literal could also be a time.
     Zone,
-    /// As a result, the common type of the arguments.
+    /// A result of the arguments' common type.
     Widest,
-    /// As a result, the type of the values at the bottom of an array.
+    /// A result of the type of the values at the bottom of an array.
     Innermost,
-    /// As a result, a record of an element and its position.
+    /// A result that is a record of an element and its position.
     Numbered,
-    /// As a result, the type that the kernel gives.
+    /// A result of the type that the kernel gives.
     Derived,
 }
 

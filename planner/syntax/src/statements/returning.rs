@@ -120,7 +120,7 @@ impl Returning {
         };
         // A row cannot be carried, but a value that is computed from it can.
         if any_expression(value, |expr| is_row(expr) && !is_own(expr)) {
-            if any_expression(value, is_own) || value.to_string().contains(".*") {
+            if any_expression(value, |expr| is_own(expr) || has_wildcard(expr)) {
                 let message =
                     "an item of RETURNING with the whole row of another table cannot also read the changed one";
                 return Err(SqlError::unsupported(message));
@@ -135,6 +135,19 @@ impl Returning {
             ControlFlow::Continue(())
         });
         Ok(())
+    }
+}
+
+/// Whether an expression is `t.*`, or a call with such an argument.
+fn has_wildcard(expr: &ast::Expr) -> bool {
+    let is_wildcard = |argument: &ast::FunctionArg| {
+        matches!(argument, ast::FunctionArg::Unnamed(ast::FunctionArgExpr::QualifiedWildcard(_)))
+    };
+    match expr {
+        ast::Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) => {
+            list.args.iter().any(is_wildcard)
+        }
+        other => matches!(other, ast::Expr::QualifiedWildcard(..)),
     }
 }
 
