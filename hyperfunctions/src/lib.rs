@@ -15,6 +15,7 @@ mod text;
 mod array;
 mod formatting;
 mod json;
+mod packed;
 mod nulls;
 mod aggregate;
 pub mod toolkit;
@@ -46,6 +47,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
         array::functions(),
         formatting::functions(),
         json::functions(),
+        packed::functions(),
         nulls::functions(),
         toolkit::functions(),
     ]

@@ -4,6 +4,7 @@
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
+use arrow::array::BinaryArray;
 use arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, LargeBinaryArray, StringArray};
 use arrow::datatypes::{
     DataType, Decimal128Type, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
@@ -13,6 +14,7 @@ use arrow::row::{RowConverter, SortField};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::numeric;
+use crate::packed::{Packed, range};
 use crate::time::US_PER_DAY;
 use crate::types::SqlType;
 
@@ -83,6 +85,9 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
                     + i128::from(of.nanoseconds / 1000)
             };
             Arc::new(values.as_primitive::<IntervalMonthDayNanoType>().unary::<_, Decimal128Type>(length_us))
+        }
+        (DataType::Binary, SqlType::Packed(Packed::NumRange)) => {
+            Arc::new(values.as_binary::<i32>().iter().map(|value| value.map(range::key)).collect::<BinaryArray>())
         }
         (DataType::LargeBinary, _) => {
             let keys = values.as_binary::<i64>().iter().map(|value| value.map(numeric::key));

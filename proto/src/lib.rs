@@ -7,14 +7,17 @@
 //! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
 //! to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of time zones.
 //! `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads escaped bytes.
+//! `numeric` and `packed` hold values as byte strings.
 
 pub mod bytea;
 pub mod calendar;
 pub mod ids;
 pub mod time;
+pub mod sqlstate;
+pub mod numeric;
+pub mod packed;
 pub mod types;
 pub mod modifier;
-pub mod sqlstate;
 pub mod refusal;
 pub mod schema;
 pub mod compression;
@@ -33,7 +36,6 @@ pub mod workspace;
 pub mod convert;
 pub mod era;
 pub mod frame;
-pub mod numeric;
 pub mod key_hash;
 pub mod leaf;
 pub mod row_hash;

@@ -1,16 +1,24 @@
-//! Type modifiers of times: `timestamp(3)`, `time(0)`, `interval day to second(3)`. Arrow's types and the formats on
-//! disk do not have them. A value is rounded or cut when it is converted to such a type, as PostgreSQL does
-//! (`AdjustTimestampForTypmod` and similar functions).
+//! What a column's type says beyond the form in which its values are held: the digits of `timestamp(3)`, the fields of
+//! `interval day to second`, the limits of `numeric(50,2)`, or the name, enum or domain that it is. Arrow's types and
+//! the formats on disk do not have this. A value is rounded or cut when it is converted to such a type, as PostgreSQL
+//! does (`AdjustTimestampForTypmod` and similar functions).
 
 use std::borrow::Cow;
 
 use arrow::datatypes::{Field, IntervalMonthDayNano};
 
+use crate::packed::Packed;
 use crate::time::POSTGRES_EPOCH_US;
-use crate::types::SqlType;
+use crate::types::{NUMERIC_DIGITS_MAX, SQL_TYPE_KEY, SqlType};
 
 /// Key of the Arrow field metadata that holds a type modifier.
 pub const MODIFIER_KEY: &str = "meridian.modifier";
+/// Key of the Arrow field metadata that holds the OID of a column's domain.
+pub const DOMAIN_KEY: &str = "meridian.domain";
+/// The bit by which the OID of an enum type's arrays differs from the type's own. No allocated OID is that high.
+pub const ARRAY_OID_BIT: u32 = 1 << 30;
+/// Most bytes of a name.
+pub const NAME_BYTES_MAX: usize = 63;
 /// Most digits of a second's fraction.
 pub const DIGITS_MAX: u8 = 6;
 
@@ -19,14 +27,32 @@ const US_PER_MINUTE: i64 = 60_000_000;
 /// PostgreSQL's values for unlimited fields and unlimited digits.
 const ALL_FIELDS: i32 = 0x7fff;
 const ALL_DIGITS: i32 = 0xffff;
+/// OID of the type `name`, which stands for its modifier in the catalog.
+const NAME_OID: i32 = 19;
+/// The bits of a numeric's `atttypmod` that hold its scale, and the number that PostgreSQL adds to the whole.
+const SCALE_BITS: i32 = 0x7ff;
+const HEADER: i32 = 4;
 
-/// The part of its values that a column of a time type keeps.
+/// The values that a column takes, among those of the type in which they are held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Modifier {
     /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
-    /// A text that is a label of the enum type with this OID.
+    /// Labels of an enum type. The OID is that of the column's type, so for arrays it has [`ARRAY_OID_BIT`].
     Enum(u32),
+    /// Texts of the type `name`.
+    Name,
+    /// Limits that no decimal of 128 bits has.
+    Numeric {
+        precision: u16,
+        scale: i16,
+    },
+    /// A domain. The other fields tell the modifier of its base type, which [`Self::base`] returns.
+    Domain {
+        oid: u32,
+        typmod: Option<i32>,
+        enum_oid: Option<u32>,
+    },
     Interval {
         fields: Option<Fields>,
         digits: Option<u8>,
@@ -118,12 +144,42 @@ impl Fields {
 }
 
 impl Modifier {
-    /// PostgreSQL's `atttypmod`.
+    /// The modifier of a column whose type is a domain.
+    #[must_use]
+    pub fn of_domain(oid: u32, base: Option<Self>) -> Self {
+        let typmod = base.map(Self::typmod).filter(|typmod| *typmod >= 0);
+        Self::Domain { oid, typmod, enum_oid: base.and_then(Self::enum_oid) }
+    }
+
+    /// The modifier of a numeric; `None` if a decimal holds its values.
+    #[must_use]
+    pub fn of_numeric(precision: u16, scale: i16) -> Option<Self> {
+        let is_decimal = precision <= NUMERIC_DIGITS_MAX.into() && (0..=precision.cast_signed()).contains(&scale);
+        (!is_decimal).then_some(Self::Numeric { precision, scale })
+    }
+
+    /// The modifier without the domain.
+    #[must_use]
+    pub fn base(self, sql_type: &SqlType) -> Option<Self> {
+        if let Self::Domain { typmod, .. } = self { Self::of_typmod(sql_type, typmod?) } else { Some(self) }
+    }
+
+    #[must_use]
+    pub fn domain_oid(self) -> Option<u32> {
+        if let Self::Domain { oid, .. } = self { Some(oid) } else { None }
+    }
+
+    /// PostgreSQL's `atttypmod`. The catalog stores this number, so names and enums have their OIDs for one.
     #[must_use]
     pub fn typmod(self) -> i32 {
         match self {
             Self::Digits(digits) => digits.into(),
             Self::Enum(oid) => oid.cast_signed(),
+            Self::Name => NAME_OID,
+            Self::Numeric { precision, scale } => {
+                ((i32::from(precision) << 16) | (i32::from(scale) & SCALE_BITS)) + HEADER
+            }
+            Self::Domain { typmod, .. } => typmod.unwrap_or(-1),
             Self::Interval { fields, digits } => {
                 let fields = fields.map_or(ALL_FIELDS, |fields| fields.entry().2);
                 (fields << 16) | digits.map_or(ALL_DIGITS, i32::from)
@@ -131,12 +187,20 @@ impl Modifier {
         }
     }
 
-    /// The modifier of a time type with this `atttypmod`; `None` if it is invalid.
+    /// The modifier of a type with this `atttypmod`; `None` if it is invalid.
     #[must_use]
     pub fn of_typmod(sql_type: &SqlType, typmod: i32) -> Option<Self> {
         let digits = |digits: i32| u8::try_from(digits).ok().filter(|digits| *digits <= DIGITS_MAX);
         match sql_type {
-            SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time => digits(typmod).map(Self::Digits),
+            SqlType::Numeric(None) if typmod >= HEADER => {
+                let (precision, scale) = numeric_limits(typmod);
+                Self::of_numeric(precision, scale)
+            }
+            SqlType::Array(element) if **element == SqlType::Text => Self::of_typmod(element, typmod),
+            SqlType::Text if typmod == NAME_OID => Some(Self::Name),
+            SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time | SqlType::Packed(Packed::Timetz) => {
+                digits(typmod).map(Self::Digits)
+            }
             SqlType::Text => u32::try_from(typmod).ok().filter(|oid| *oid >= crate::FIRST_OID).map(Self::Enum),
             SqlType::Interval => {
                 let (bits, rest) = (typmod >> 16, typmod & ALL_DIGITS);
@@ -157,6 +221,9 @@ impl Modifier {
         let name = sql_type.to_string();
         match self {
             Self::Enum(_) => name,
+            Self::Name => name.replace("text", "name"),
+            Self::Numeric { precision, scale } => format!("{name}({precision},{scale})"),
+            Self::Domain { .. } => self.base(sql_type).map_or(name, |base| base.type_name(sql_type)),
             Self::Digits(digits) => match name.split_once(' ') {
                 Some((base, rest)) => format!("{base}({digits}) {rest}"),
                 None => format!("{name}({digits})"),
@@ -172,31 +239,39 @@ impl Modifier {
     /// The field with this modifier in its metadata.
     #[must_use]
     pub fn mark(self, field: Field) -> Field {
-        let metadata = field.metadata().clone().with(MODIFIER_KEY, self.typmod().to_string());
+        let sql_type = SqlType::of_field(&field).unwrap_or(SqlType::Text);
+        let metadata = match self.base(&sql_type) {
+            Some(Self::Name) => field.metadata().clone().with(SQL_TYPE_KEY, Self::Name.type_name(&sql_type)),
+            Some(base) => field.metadata().clone().with(MODIFIER_KEY, base.typmod().to_string()),
+            None => field.metadata().clone(),
+        };
+        let metadata =
+            self.domain_oid().into_iter().fold(metadata, |known, oid| known.with(DOMAIN_KEY, oid.to_string()));
         field.with_metadata(metadata)
     }
 
-    /// The modifier in a field's metadata.
+    /// The modifier in a field's metadata. For a domain it is that of the base type.
     #[must_use]
     pub fn of_field(field: &Field) -> Option<Self> {
         let typmod = field.metadata().get(MODIFIER_KEY)?.parse().ok()?;
         Self::of_typmod(&SqlType::of_field(field)?, typmod)
     }
 
-    /// OID of the enum type.
+    /// OID of the enum type, or of its arrays.
     #[must_use]
     pub fn enum_oid(self) -> Option<u32> {
         match self {
             Self::Enum(oid) => Some(oid),
-            Self::Digits(_) | Self::Interval { .. } => None,
+            Self::Domain { enum_oid, .. } => enum_oid,
+            _ => None,
         }
     }
 
     fn digits(self) -> Option<u8> {
         match self {
             Self::Digits(digits) => Some(digits),
-            Self::Enum(_) => None,
             Self::Interval { digits, .. } => digits,
+            _ => None,
         }
     }
 
@@ -241,6 +316,20 @@ impl Modifier {
     }
 }
 
+/// Precision and scale in the `atttypmod` of a numeric.
+#[must_use]
+pub fn numeric_limits(typmod: i32) -> (u16, i16) {
+    let packed = typmod - HEADER;
+    // The scale has 11 bits, the highest of which is its sign.
+    ((packed >> 16) as u16, ((packed << 5) as i16) >> 5)
+}
+
+/// A text as a name, which is cut silently.
+#[must_use]
+pub fn cut_name(text: &str) -> &str {
+    &text[..text.floor_char_boundary(NAME_BYTES_MAX)]
+}
+
 /// To the nearest, halves away from zero.
 fn round(us: i64, digits: u8) -> Option<i64> {
     let unit = 10_i64.pow(u32::from(DIGITS_MAX.saturating_sub(digits)));
@@ -273,6 +362,8 @@ mod tests {
         check(&SqlType::Interval, interval(None, Some(3)), 2_147_418_115, "interval(3)");
         check(&SqlType::Interval, interval(Some(YearToMonth), None), 458_751, "interval year to month");
         check(&SqlType::Interval, interval(Some(DayToSecond), Some(2)), 470_286_338, "interval day to second(2)");
+        check(&SqlType::Numeric(None), Modifier::Numeric { precision: 50, scale: 2 }, 3_276_806, "numeric(50,2)");
+        check(&SqlType::Numeric(None), Modifier::Numeric { precision: 2, scale: -3 }, 133_121, "numeric(2,-3)");
         for (fields, name, _) in FIELDS {
             assert_eq!((Fields::parse(name), fields.entry().0), (Some(fields), fields), "{name}");
         }

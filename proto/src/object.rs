@@ -1,7 +1,10 @@
-//! Objects of SQL schemas other than tables: sequences, views, enum types, routines, triggers, schemas and comments.
+//! Objects of SQL schemas other than tables: sequences, views, enum types, domains, routines, triggers, schemas and
+//! comments.
 
+use crate::constraint::Constraint;
 use crate::continuous::Continuous;
 use crate::ids::{ColumnId, TableId};
+use crate::schema::Column;
 use crate::types::SqlType;
 
 /// The `next` of an altered sequence that keeps its position. Only the catalog knows that position, no view does.
@@ -24,10 +27,24 @@ pub enum ObjectKind {
     Schema,
     /// An enum type, with its labels in order.
     Enum(Vec<String>),
+    Domain(Box<Domain>),
     /// A function or procedure. The object's name includes the types of the inputs, as in `f(integer)`.
     Routine(StoredRoutine),
     /// The object lies in its table's schema, and its name includes the table's id.
     Trigger(Trigger),
+}
+
+/// A type with the values of another type that satisfy its constraints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Domain {
+    /// The base type, DEFAULT and NOT NULL, as a column with the name [`Self::VALUE`].
+    pub value: Column,
+    /// CHECK constraints over that column.
+    pub checks: Vec<Constraint>,
+}
+
+impl Domain {
+    pub const VALUE: &str = "value";
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 
 use crate::ids::{ColumnId, SchemaVersion};
-use crate::modifier::Modifier;
+use crate::modifier::{ARRAY_OID_BIT, Modifier};
 use crate::types::SqlType;
 
 /// Start of the name of a column that an open transaction has dropped. Data nodes store the column until the commit.
@@ -19,7 +19,6 @@ pub struct Column {
     pub not_null: bool,
     /// SQL text of the DEFAULT expression. The gateway evaluates it for each row without a value for the column.
     pub default: Option<String>,
-    /// Modifier of a time type, or the enum type of a text.
     pub modifier: Option<Modifier>,
 }
 
@@ -32,6 +31,23 @@ impl Column {
             Some(modifier) => modifier.mark(field),
             None => field,
         }
+    }
+
+    /// The modifier of the column's type, or of the base type of its domain.
+    #[must_use]
+    pub fn base_modifier(&self) -> Option<Modifier> {
+        self.modifier?.base(&self.sql_type)
+    }
+
+    #[must_use]
+    pub fn domain_oid(&self) -> Option<u32> {
+        self.modifier?.domain_oid()
+    }
+
+    /// OID of the domain or enum that the column's values have as their type, or as that of their elements.
+    #[must_use]
+    pub fn user_type(&self) -> Option<u32> {
+        self.domain_oid().or_else(|| Some(self.modifier?.enum_oid()? & !ARRAY_OID_BIT))
     }
 
     /// Whether an open transaction has dropped the column. Hidden columns stand behind all others.

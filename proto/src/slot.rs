@@ -9,7 +9,7 @@
 //! | text, varchar | the bytes |
 //! | char(n) | the bytes without trailing spaces |
 //! | boolean | one byte, 0 or 1 |
-//! | uuid, bytea | the bytes |
+//! | uuid, bytea, packed types | the bytes |
 //! | NULL | no bytes |
 
 use arrow::array::{Array, AsArray};

@@ -9,6 +9,7 @@ pub struct TimeUs(pub i64);
 
 /// Microseconds in a day, as PostgreSQL counts them (no leap seconds).
 pub const US_PER_DAY: i64 = 86_400_000_000;
+pub const US_PER_SECOND: i64 = 1_000_000;
 /// Microseconds between 1970-01-01, our origin, and 2000-01-01, that of PostgreSQL's binary format.
 pub const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
 /// Days between 1970-01-01 and 2000-01-01.

@@ -15,12 +15,16 @@
 //! | uuid | FixedSizeBinary(16) | |
 //! | bytea | Binary | |
 //! | jsonb | Utf8 | PostgreSQL's normal form |
+//! | json | Utf8 | as it was written |
+//! | inet, cidr, timetz, ranges | Binary | as [`crate::packed`] writes them |
 //! | T[] | List(T) | one dimension |
 
 use std::fmt;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
+
+use crate::packed::Packed;
 
 /// A column's SQL type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,6 +50,8 @@ pub enum SqlType {
     Uuid,
     Bytea,
     Jsonb,
+    Json,
+    Packed(Packed),
     Array(Box<SqlType>),
 }
 
@@ -78,14 +84,14 @@ impl SqlType {
             Self::Numeric(Some((precision, scale))) => {
                 DataType::Decimal128((*precision).min(NUMERIC_DIGITS_MAX), *scale)
             }
-            Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Jsonb => DataType::Utf8,
+            Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Jsonb | Self::Json => DataType::Utf8,
             Self::Timestamptz => DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from(UTC))),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
             Self::Date => DataType::Date32,
             Self::Time => DataType::Time64(TimeUnit::Microsecond),
             Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
             Self::Uuid => DataType::FixedSizeBinary(16),
-            Self::Bytea => DataType::Binary,
+            Self::Bytea | Self::Packed(_) => DataType::Binary,
             Self::Array(element) => DataType::List(Arc::new(Field::new("item", element.arrow(), true))),
         }
     }
@@ -168,6 +174,8 @@ impl SqlType {
             Self::Numeric(_) => 1700,
             Self::Uuid => 2950,
             Self::Jsonb => 3802,
+            Self::Json => 114,
+            Self::Packed(packed) => packed.oid(),
             Self::Array(element) => match **element {
                 Self::Bool => 1000,
                 Self::Bytea => 1001,
@@ -187,6 +195,8 @@ impl SqlType {
                 Self::Numeric(_) => 1231,
                 Self::Uuid => 2951,
                 Self::Jsonb => 3807,
+                Self::Json => 199,
+                Self::Packed(packed) => packed.array_oid(),
             },
         }
     }
@@ -211,6 +221,7 @@ impl SqlType {
             Self::Int2 => 2,
             Self::Int4 | Self::Float4 | Self::Date => 4,
             Self::Int8 | Self::Float8 | Self::Timestamp | Self::Timestamptz | Self::Time => 8,
+            Self::Packed(Packed::Timetz) => 12,
             Self::Interval | Self::Uuid => 16,
             _ => -1,
         }
@@ -253,6 +264,8 @@ impl SqlType {
             ("uuid", None) => Self::Uuid,
             ("bytea", None) => Self::Bytea,
             ("jsonb", None) => Self::Jsonb,
+            ("json", None) => Self::Json,
+            (name, None) => Self::Packed(Packed::parse(name)?),
             _ => return None,
         })
     }
@@ -289,6 +302,26 @@ impl SqlType {
         }
     }
 
+    /// The type of an array's elements, or else the type itself.
+    #[must_use]
+    pub fn innermost(&self) -> &Self {
+        if let Self::Array(element) = self { element.innermost() } else { self }
+    }
+
+    /// The type of a range's bounds.
+    #[must_use]
+    pub fn subtype(&self) -> Option<Self> {
+        match self {
+            Self::Packed(Packed::Int4Range) => Some(Self::Int4),
+            Self::Packed(Packed::Int8Range) => Some(Self::Int8),
+            Self::Packed(Packed::NumRange) => Some(Self::Numeric(None)),
+            Self::Packed(Packed::TsRange) => Some(Self::Timestamp),
+            Self::Packed(Packed::TstzRange) => Some(Self::Timestamptz),
+            Self::Packed(Packed::DateRange) => Some(Self::Date),
+            _ => None,
+        }
+    }
+
     /// Whether a column of this type can be the time dimension of a hypertable.
     #[must_use]
     pub fn is_time(&self) -> bool {
@@ -320,6 +353,8 @@ impl fmt::Display for SqlType {
             Self::Uuid => f.write_str("uuid"),
             Self::Bytea => f.write_str("bytea"),
             Self::Jsonb => f.write_str("jsonb"),
+            Self::Json => f.write_str("json"),
+            Self::Packed(packed) => f.write_str(packed.name()),
             Self::Array(element) => write!(f, "{element}[]"),
         }
     }
@@ -341,6 +376,9 @@ mod tests {
             SqlType::Timestamptz,
             SqlType::Array(Box::new(SqlType::Int4)),
             SqlType::Uuid,
+            SqlType::Json,
+            SqlType::Packed(Packed::Timetz),
+            SqlType::Array(Box::new(SqlType::Packed(Packed::Inet))),
         ] {
             assert_eq!(SqlType::parse(&sql_type.to_string()), Some(sql_type.clone()));
             assert_eq!(SqlType::of_field(&sql_type.field("c", true)), Some(sql_type));

@@ -124,7 +124,7 @@ fn element(text: &str, index: i64) -> Option<&str> {
 }
 
 /// Splits at commas that are neither in a string nor in a nested value.
-fn pieces(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = Some(text).filter(|text| !text.is_empty());
     std::iter::from_fn(move || {
         let text = rest?;
@@ -151,7 +151,7 @@ fn pieces(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The position after the string at the start of a text.
-fn string_end(text: &str) -> Option<usize> {
+pub(super) fn string_end(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut place = 1;
     while place < bytes.len() {
@@ -165,7 +165,7 @@ fn string_end(text: &str) -> Option<usize> {
 }
 
 fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let one = |text: &str| match text.as_bytes().first() {
+    let one = |text: &str| match text.trim_ascii_start().as_bytes().first() {
         Some(b'{') => "object",
         Some(b'[') => "array",
         Some(b'"') => "string",

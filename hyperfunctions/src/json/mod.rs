@@ -1,4 +1,4 @@
-//! jsonb: its order, its operators and its functions (<https://www.postgresql.org/docs/15/functions-json.html>).
+//! jsonb and json: order, operators and functions (<https://www.postgresql.org/docs/15/functions-json.html>).
 //!
 //! A jsonb is kept as text in normal form: keys are unique and ordered by length, then by bytes, and every string has
 //! exactly one spelling. The planner converts arguments to this form, including those of `jsonb_build_array` and
@@ -17,6 +17,7 @@ mod path;
 mod build;
 mod get;
 mod pretty;
+mod verbatim;
 
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         build::functions(),
         get::functions(),
         pretty::functions(),
+        verbatim::functions(),
     ]
     .concat()
 }

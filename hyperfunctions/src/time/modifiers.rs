@@ -1,7 +1,8 @@
-//! Converts times to types with a modifier: `timestamp(3)`, `interval day to minute`.
+//! Converts values to types with a modifier: `timestamp(3)`, `interval day to minute`, `numeric(50,2)`, `name`.
 
 use std::sync::{Arc, LazyLock};
 
+use arrow::array::{Array, BinaryArray, ListArray, StringArray};
 use arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray, Time64MicrosecondArray, TimestampMicrosecondArray};
 use arrow::datatypes::{
     DataType, FieldRef, IntervalMonthDayNanoType, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
@@ -12,9 +13,15 @@ use datafusion::logical_expr::{
 };
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::cut_name;
+use meridian_proto::numeric::{Numeric, round};
+use meridian_proto::packed::Packed;
+use meridian_proto::packed::zoned_time::ZonedTime;
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 
 use crate::failures::{no_such_function, refusal};
+use crate::number::numerics::{Numbers, collect, refused};
 
 static ROUND: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     let signature = Signature::user_defined(Volatility::Immutable);
@@ -25,13 +32,13 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![Arc::clone(&ROUND)]
 }
 
-/// An expression that rounds a time to a type modifier.
+/// An expression that rounds or cuts a value to a type modifier.
 #[must_use]
 pub fn round_time(time: Expr, modifier: Modifier) -> Expr {
     ROUND.call(vec![time, lit(modifier.typmod())])
 }
 
-/// Rounds the times of an array to a type modifier.
+/// Rounds or cuts the values of an array to a type modifier.
 pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
     let out_of_range = |what: &str| refusal(DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
     Ok(match times.data_type() {
@@ -52,18 +59,55 @@ pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
                 times.as_primitive::<IntervalMonthDayNanoType>().try_unary(round)?;
             Arc::new(rounded)
         }
+        DataType::Binary => {
+            let round = |bytes: &[u8]| {
+                let time = ZonedTime::decode(bytes)?;
+                Some(ZonedTime { local_us: modifier.round_time(time.local_us)?, ..time }.encode())
+            };
+            Arc::new(times.as_binary::<i32>().iter().map(|time| time.and_then(round)).collect::<BinaryArray>())
+        }
+        DataType::LargeBinary if let Modifier::Numeric { precision, scale } = modifier => {
+            let numbers = Numbers::of(times)?;
+            let one = |row| limited(&numbers.value(row)?, precision, scale);
+            collect((0..times.len()).map(|row| times.is_valid(row).then(|| one(row)).transpose()))?
+        }
+        DataType::Utf8 => {
+            Arc::new(times.as_string::<i32>().iter().map(|text| text.map(cut_name)).collect::<StringArray>())
+        }
+        DataType::List(_) => {
+            let (item, offsets, elements, nulls) = times.as_list::<i32>().clone().into_parts();
+            Arc::new(ListArray::try_new(item, offsets, round_array(&elements, modifier)?, nulls)?)
+        }
         other => return internal_err!("rounding of {other}"),
     })
 }
 
-/// `round_time(time, typmod)`
+fn limited(number: &Numeric, precision: u16, scale: i16) -> Result<Numeric> {
+    let rounded = round(number, scale.into()).map_err(refused)?;
+    let fits = match &rounded {
+        Numeric::NaN => true,
+        Numeric::Finite(of) => {
+            let whole = of.digits.to_digits().len() as i64 - i64::from(of.scale);
+            of.digits.is_zero() || whole <= i64::from(precision) - i64::from(scale)
+        }
+        Numeric::Infinity | Numeric::NegInfinity => false,
+    };
+    if fits { Ok(rounded) } else { Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")) }
+}
+
+/// The type of values with a modifier. Of the types that are held as bytes, only one has modifiers.
+fn type_of(data_type: &DataType) -> Option<SqlType> {
+    if *data_type == DataType::Binary { Some(SqlType::Packed(Packed::Timetz)) } else { SqlType::of_arrow(data_type) }
+}
+
+/// `round_time(value, typmod)`
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RoundTime {
     signature: Signature,
 }
 
 fn modifier_of(data_type: &DataType, typmod: i32) -> Result<Modifier> {
-    let sql_type = SqlType::of_arrow(data_type);
+    let sql_type = type_of(data_type);
     match sql_type.and_then(|sql_type| Modifier::of_typmod(&sql_type, typmod)) {
         Some(modifier) => Ok(modifier),
         None => Err(refusal(INVALID_PARAMETER_VALUE, format!("type modifier {typmod} of {data_type} is unknown"))),
@@ -81,9 +125,7 @@ impl ScalarUDFImpl for RoundTime {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
-            [DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_), DataType::Int32] => {
-                Ok(types.to_vec())
-            }
+            [_, DataType::Int32] => Ok(types.to_vec()),
             _ => Err(no_such_function(self.name(), types)),
         }
     }
@@ -97,7 +139,7 @@ impl ScalarUDFImpl for RoundTime {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         let [time, _] = args.arg_fields else { return internal_err!("{} takes two arguments", self.name()) };
-        let Some(sql_type) = SqlType::of_arrow(time.data_type()) else {
+        let Some(sql_type) = type_of(time.data_type()) else {
             return internal_err!("{} of {}", self.name(), time.data_type());
         };
         let field = sql_type.field(self.name(), true);

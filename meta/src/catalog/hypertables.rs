@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{CreateHypertable, Reply};
+use meridian_proto::packed::Packed;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
     DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
@@ -241,6 +242,9 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Time => "time",
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
-        SqlType::Interval | SqlType::Jsonb | SqlType::Array(_) => return None,
+        SqlType::Packed(Packed::NumRange) | SqlType::Interval | SqlType::Jsonb | SqlType::Json | SqlType::Array(_) => {
+            return None;
+        }
+        SqlType::Packed(_) => "packed",
     })
 }

@@ -35,6 +35,7 @@ pub enum CatalogType {
     OidArray,
     RegclassArray,
     RegtypeArray,
+    NameArray,
     /// The type of functions that return nothing.
     Void,
 }
@@ -56,7 +57,7 @@ const fn entry(catalog_type: CatalogType, name: &'static str, oid: u32, length: 
     Entry { catalog_type, name, oid, length }
 }
 
-const ENTRIES: [Entry; 21] = [
+const ENTRIES: [Entry; 22] = [
     entry(Oid, "oid", 26, 4),
     entry(Xid, "xid", 28, 4),
     entry(Cid, "cid", 29, 4),
@@ -77,6 +78,7 @@ const ENTRIES: [Entry; 21] = [
     entry(OidArray, "oid[]", 1028, -1),
     entry(RegclassArray, "regclass[]", 2210, -1),
     entry(RegtypeArray, "regtype[]", 2211, -1),
+    entry(CatalogType::NameArray, "name[]", 1003, -1),
     entry(Void, "void", 2278, 4),
 ];
 
@@ -133,6 +135,7 @@ impl CatalogType {
         match self {
             Name | Char | NodeTree | Void => DataType::Utf8,
             Int2Vector => list(DataType::Int16),
+            Self::NameArray => list(DataType::Utf8),
             OidVector | OidArray | RegclassArray | RegtypeArray => list(DataType::UInt32),
             _ => DataType::UInt32,
         }
@@ -167,12 +170,13 @@ impl CatalogType {
         )
     }
 
-    /// The type of the elements of an array of named OIDs.
+    /// The type of the elements of an array of names or of named OIDs.
     #[must_use]
     pub fn element(self) -> Option<Self> {
         match self {
             RegclassArray => Some(Regclass),
             RegtypeArray => Some(Regtype),
+            Self::NameArray => Some(Name),
             _ => None,
         }
     }

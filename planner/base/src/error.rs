@@ -37,6 +37,7 @@ pub struct Place {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     pub schema: String,
+    /// Empty for the constraint of a domain.
     pub table: String,
     pub column: Option<String>,
     pub constraint: Option<String>,

@@ -9,6 +9,7 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReser
 use futures::Stream;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
@@ -25,7 +26,7 @@ pub struct OutputColumn {
     pub sql_type: SqlType,
     /// Type of a column whose type exists only in catalogs. `sql_type` is then the type in which its values are stored.
     pub catalog_type: Option<CatalogType>,
-    /// OID of the column's enum type, whose values are stored as texts.
+    /// OID of the column's enum type or array of enums, whose values are stored as texts.
     pub enum_oid: Option<u32>,
     /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
@@ -39,6 +40,13 @@ impl OutputColumn {
     #[must_use]
     pub fn type_oid(&self) -> u32 {
         self.enum_oid.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
+    }
+
+    /// OID of an array's elements, if those are held as texts but have another type.
+    #[must_use]
+    pub fn element_oid(&self) -> Option<u32> {
+        let of_names = self.catalog_type.filter(|of| *of == CatalogType::NameArray).map(|_| CatalogType::Name.oid());
+        self.enum_oid.map(|oid| oid & !ARRAY_OID_BIT).or(of_names)
     }
 
     /// The type's `pg_type.typlen`.

@@ -5,6 +5,7 @@ mod errors;
 mod scope;
 mod coerce;
 mod literals;
+mod domains;
 mod type_names;
 mod names;
 mod operators;
@@ -101,6 +102,7 @@ type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
 struct Nesting {
     subqueries: usize,
     betweens: usize,
+    is_in_domain: bool,
 }
 
 impl<'a> Binder<'a> {

@@ -2,6 +2,7 @@
 //! (<https://www.postgresql.org/docs/15/typeconv-union-case.html>).
 
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_proto::packed::Packed;
 
 use crate::types::{Field, OID, Type};
 
@@ -48,6 +49,11 @@ pub fn context_of(from: &Type, to: &Type) -> Option<Context> {
         | (Catalog(CatalogType::Regprocedure), Catalog(CatalogType::Regproc)) => Implicit,
         (from, Int4 | Int8) if from.is_oid() => Assignment,
         (Timestamp | Timestamptz | Interval, Time) => Assignment,
+        (Time, Type::Packed(Packed::Timetz)) | (Type::Packed(Packed::Cidr), Type::Packed(Packed::Inet)) => Implicit,
+        (Timestamptz, Type::Packed(Packed::Timetz)) | (Type::Packed(Packed::Timetz), Time) => Assignment,
+        (Type::Packed(Packed::Inet), Type::Packed(Packed::Cidr)) | (Type::Json, Jsonb) | (Jsonb, Type::Json) => {
+            Assignment
+        }
         (Int4, Bool) | (Bool, Int4) | (Jsonb, Bool) => Explicit,
         (Jsonb, to) if is_number(to) => Explicit,
         (Date, Time) => return None,
@@ -67,6 +73,9 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
         // These are held as texts, and clients get their parameters described as texts.
         (Type::Enum(_) | Catalog(CatalogType::Void), Type::Text) => Context::Implicit,
         (Type::Text | Type::Varchar, Type::Enum(_)) => Context::Assignment,
+        // The functions that return json now returned jsonb.
+        (Type::Json, Type::Jsonb) => Context::Implicit,
+        (Type::Json, to) if *to == Bool || is_number(to) => Context::Explicit,
         (from, Int8) if is_unsigned(from) => Context::Implicit,
         // A parameter that is an array of any type that is held as texts arrives as an array of texts.
         (Type::Array(from), Type::Array(to)) if **from == Type::Text && (**to == Type::Jsonb || to.is_oid()) => {
@@ -104,11 +113,14 @@ pub fn is_allowed(from: &Type, to: &Type, context: Context) -> bool {
 pub fn is_stable(from: &Type, to: &Type) -> bool {
     use Type::{Date, Interval, Time, Timestamp, Timestamptz};
     let has_styled_text = |of: &Type| {
-        matches!(of, Timestamptz | Timestamp | Date | Interval | Type::Record(_)) || (of.is_oid() && *of != OID)
+        matches!(of, Timestamptz | Timestamp | Date | Interval | Type::Record(_))
+            || of.has_times()
+            || (of.is_oid() && *of != OID)
     };
     match (from.innermost(), to.innermost()) {
         (from, to) if from == to => false,
         (Timestamptz, Timestamp | Date | Time) | (Timestamp | Date, Timestamptz) => true,
+        (Timestamptz | Time, Type::Packed(Packed::Timetz)) => true,
         (from, to) => (from.is_string() && has_styled_text(to)) || (to.is_string() && has_styled_text(from)),
     }
 }
@@ -138,7 +150,7 @@ fn common_of(first: &Type, next: &Type) -> Option<Type> {
         _ => {
             // Values that are held alike have met in released versions: "char" with text, or oid with numeric.
             let meets = |to: &&Type| [first, next].iter().all(|of| is_allowed(of, to, Context::Implicit));
-            [Type::Text, Type::Int8, Type::Text.array()].iter().find(meets).cloned()
+            [Type::Text, Type::Int8, Type::Jsonb, Type::Text.array()].iter().find(meets).cloned()
         }
     }
 }

@@ -7,6 +7,7 @@ use meridian_planner_syntax::name::Name;
 use crate::Result;
 use crate::registry::{Function, Kind};
 use crate::tree::{Expr, Table};
+use crate::types::DomainType;
 use crate::types::{Field, Type};
 
 pub trait Catalog {
@@ -15,6 +16,9 @@ pub trait Catalog {
 
     /// A type that a user has created, or the row type of a relation.
     fn user_type(&self, name: &Name) -> Option<Type>;
+
+    /// A domain, and its base type.
+    fn domain(&self, name: &Name) -> Option<(Arc<DomainType>, Field)>;
 
     /// The functions and procedures of this name that users have created.
     fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>>;

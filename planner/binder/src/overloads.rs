@@ -68,6 +68,7 @@ pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, 
             given == wanted || (wanted.is_preferred() && wanted.category() == given.category())
         })
     });
+    keep_best(&mut fitting, |of| !of.guesses_rare_type(&given));
     if fitting.len() > 1 {
         by_unknown_categories(&mut fitting, &given);
     }
@@ -169,6 +170,14 @@ impl<'a> Candidate<'a> {
     fn count(&self, given: &[&Type], counts: impl Fn(&Type, &Type) -> bool) -> usize {
         let known = (0..given.len()).filter(|at| *given[*at] != Type::Unknown);
         known.filter(|at| self.declared(*at).is_some_and(|wanted| counts(given[*at], wanted))).count()
+    }
+
+    /// Whether an unknown argument would be read as json or a packed type although no other argument has such a type.
+    /// PostgreSQL calls some of these calls ambiguous. Released versions lacked the types, and so took them.
+    fn guesses_rare_type(&self, given: &[&Type]) -> bool {
+        let is_rare = |of: &Type| matches!(of, Type::Json | Type::Packed(_));
+        let is_guessed = |at: usize| *given[at] == Type::Unknown && self.declared(at).is_some_and(is_rare);
+        !given.iter().copied().any(is_rare) && (0..given.len()).any(is_guessed)
     }
 
     /// Whether an unknown argument would be read as a time zone although it looks like a bound.

@@ -12,13 +12,15 @@ pub use self::function::{
     Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Volatility,
 };
 
-const TABLES: [&str; 9] = [
+const TABLES: [&str; 11] = [
     include_str!("registry/operators.txt"),
     include_str!("registry/numbers.txt"),
     include_str!("registry/texts.txt"),
     include_str!("registry/times.txt"),
     include_str!("registry/containers.txt"),
     include_str!("registry/aggregates.txt"),
+    include_str!("registry/json.txt"),
+    include_str!("registry/packed.txt"),
     include_str!("registry/system.txt"),
     include_str!("registry/timescale.txt"),
     include_str!("registry/extensions.txt"),

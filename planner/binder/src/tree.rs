@@ -71,7 +71,7 @@ pub struct Relation {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
     Table {
-        table: Table,
+        table: Box<Table>,
         is_only: bool,
         sample: Option<Expr>,
     },
@@ -106,6 +106,8 @@ pub struct Table {
     /// The name with its schema.
     pub name: Name,
     pub columns: Vec<Field>,
+    /// OID of each column's domain.
+    pub domains: Vec<Option<u32>>,
     /// Positions of the primary key's columns; empty without one.
     pub key: Vec<usize>,
     pub is_hypertable: bool,

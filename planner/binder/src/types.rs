@@ -3,15 +3,20 @@
 use std::fmt;
 use std::sync::Arc;
 
+use arrow::array::AsArray;
 use arrow::array::{ArrayRef, as_string_array};
 use arrow::datatypes::{DataType, Field as ArrowField};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{About, SqlError};
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::packed::Packed;
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
+use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::SQL_TYPE_KEY;
 
 use crate::Result;
@@ -38,6 +43,8 @@ pub enum Type {
     Uuid,
     Bytea,
     Jsonb,
+    Json,
+    Packed(Packed),
     /// A type of the catalogs, but none of their arrays.
     Catalog(CatalogType),
     Enum(Arc<EnumType>),
@@ -56,7 +63,7 @@ pub enum Typmod {
     Length(u32),
     /// Precision and scale of a numeric.
     Digits(u8, i8),
-    Time(Modifier),
+    Modifier(Modifier),
 }
 
 /// A column of a relation, or a field of a record.
@@ -88,6 +95,27 @@ pub struct EnumType {
 #[derive(Clone, Debug, Default)]
 pub struct Enums(pub Vec<Arc<EnumType>>);
 
+/// A domain with all that it inherits from the domains below it.
+#[derive(Clone, Debug)]
+pub struct DomainType {
+    pub oid: u32,
+    pub namespace: String,
+    pub name: String,
+    /// Whether the name alone finds the type.
+    pub is_visible: bool,
+    /// OIDs of this domain and of those below it.
+    pub lineage: Vec<u32>,
+    /// The base type and the default.
+    pub value: Column,
+    pub not_null: bool,
+    /// Name and condition of each CHECK constraint, in the order in which they are tested.
+    pub checks: Vec<(String, String)>,
+}
+
+/// The domains of a statement's catalog.
+#[derive(Clone, Debug, Default)]
+pub struct Domains(pub Vec<Arc<DomainType>>);
+
 /// PostgreSQL's `typcategory`. Values of different categories have no common type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Category {
@@ -96,7 +124,9 @@ pub enum Category {
     Composite,
     DateTime,
     Enum,
+    Network,
     Number,
+    Range,
     String,
     Timespan,
     Other,
@@ -137,6 +167,9 @@ impl Type {
             Self::Int2 | Self::Int4 | Self::Int8 | Self::Float4 | Self::Float8 | Self::Numeric => Category::Number,
             Self::Text | Self::Varchar | Self::Char | Self::Catalog(CatalogType::Name) => Category::String,
             Self::Timestamptz | Self::Timestamp | Self::Date | Self::Time => Category::DateTime,
+            Self::Packed(Packed::Timetz) => Category::DateTime,
+            Self::Packed(Packed::Inet | Packed::Cidr) => Category::Network,
+            Self::Packed(_) => Category::Range,
             Self::Interval => Category::Timespan,
             Self::Enum(_) => Category::Enum,
             Self::Record(_) => Category::Composite,
@@ -149,7 +182,9 @@ impl Type {
     /// Whether values of the same category are converted to this type when there is a choice.
     #[must_use]
     pub fn is_preferred(&self) -> bool {
-        matches!(self, Self::Bool | Self::Float8 | Self::Text | Self::Timestamptz | Self::Interval) || *self == OID
+        matches!(self, Self::Bool | Self::Float8 | Self::Text | Self::Timestamptz | Self::Interval)
+            || *self == OID
+            || *self == Self::Packed(Packed::Inet)
     }
 
     #[must_use]
@@ -165,6 +200,12 @@ impl Type {
     #[must_use]
     pub fn is_string(&self) -> bool {
         self.category() == Category::String
+    }
+
+    /// Whether values are packed times or dates, whose texts depend on the session.
+    #[must_use]
+    pub fn has_times(&self) -> bool {
+        matches!(self, Self::Packed(Packed::Timetz | Packed::TsRange | Packed::TstzRange | Packed::DateRange))
     }
 
     /// Whether this is `oid`, or a type such as `regclass` that shows an OID by a name.
@@ -195,6 +236,8 @@ impl Type {
             SqlType::Uuid => Self::Uuid,
             SqlType::Bytea => Self::Bytea,
             SqlType::Jsonb => Self::Jsonb,
+            SqlType::Json => Self::Json,
+            SqlType::Packed(of) => Self::Packed(*of),
             SqlType::Array(element) => {
                 let (element, typmod) = Self::of_sql(element);
                 return (element.array(), typmod);
@@ -243,6 +286,8 @@ impl Type {
             (Self::Uuid, _) => SqlType::Uuid,
             (Self::Bytea, _) => SqlType::Bytea,
             (Self::Jsonb, _) => SqlType::Jsonb,
+            (Self::Json, _) => SqlType::Json,
+            (Self::Packed(of), _) => SqlType::Packed(*of),
             (Self::Array(element), _) => SqlType::Array(Box::new(element.sql_type(typmod))),
             (Self::Catalog(of), _) if !of.is_written_out() && of.arrow() == DataType::UInt32 => SqlType::Int8,
             _ => SqlType::Text,
@@ -271,12 +316,22 @@ impl Type {
         }
     }
 
+    /// OID of an enum type, or of its arrays.
+    #[must_use]
+    pub fn enum_oid(&self) -> Option<u32> {
+        match self {
+            Self::Enum(of) => Some(of.oid),
+            Self::Array(element) => Some(element.enum_oid()? | ARRAY_OID_BIT),
+            _ => None,
+        }
+    }
+
     /// The name that `format_type` returns for the type with a typmod.
     #[must_use]
     pub fn shown(&self, typmod: Option<Typmod>) -> String {
         match (self, typmod) {
             (Self::Array(element), _) => format!("{}[]", element.innermost().shown(typmod)),
-            (_, Some(Typmod::Time(modifier))) => modifier.type_name(&self.sql_type(None)),
+            (_, Some(Typmod::Modifier(modifier))) => modifier.type_name(&self.sql_type(None)),
             (_, Some(_)) => self.sql_type(typmod).to_string(),
             (_, None) => self.to_string(),
         }
@@ -317,8 +372,11 @@ impl Field {
     pub fn of_arrow(field: &ArrowField, enum_of: impl FnOnce(u32) -> Option<Arc<EnumType>>) -> Self {
         let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), Modifier::of_field(field)) {
             (Some(of), ..) if of.arrow() == *field.data_type() => (Type::of_catalog(of), None),
-            (_, _, Some(Modifier::Enum(oid))) => (enum_of(oid).map_or(Type::Text, Type::Enum), None),
-            (_, Some(of), Some(modifier)) => (Type::of_sql(&of).0, Some(Typmod::Time(modifier))),
+            (_, _, Some(Modifier::Enum(oid))) => {
+                let label = enum_of(oid & !ARRAY_OID_BIT).map_or(Type::Text, Type::Enum);
+                (if oid & ARRAY_OID_BIT == 0 { label } else { label.array() }, None)
+            }
+            (_, Some(of), Some(modifier)) => (Type::of_sql(&of).0, Some(Typmod::Modifier(modifier))),
             (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => Type::of_sql(&of),
             _ => (Type::of_arrow(field.data_type()), None),
         };
@@ -333,8 +391,11 @@ impl EnumType {
         if self.is_visible { name } else { format!("{}.{name}", quote_identifier(&self.namespace)) }
     }
 
-    /// Fails with 22P02 unless all texts are labels.
+    /// Fails with 22P02 unless all texts are labels, also those within arrays.
     pub fn check(&self, texts: &ArrayRef) -> Result<()> {
+        if let Some(lists) = texts.as_list_opt::<i32>() {
+            return lists.iter().flatten().try_for_each(|list| self.check(&list));
+        }
         as_string_array(texts).iter().flatten().try_for_each(|text| self.check_label(text))
     }
 
@@ -355,6 +416,43 @@ impl Enums {
 
     #[must_use]
     pub fn by_name(&self, name: &Name) -> Option<&Arc<EnumType>> {
+        self.0.iter().find(|of| {
+            of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
+        })
+    }
+}
+
+impl DomainType {
+    #[must_use]
+    pub fn shown(&self) -> String {
+        let name = quote_identifier(&self.name);
+        if self.is_visible { name } else { format!("{}.{name}", quote_identifier(&self.namespace)) }
+    }
+
+    /// The error for a value that fails a CHECK constraint, or else for a NULL.
+    #[must_use]
+    pub fn violation(&self, check: Option<&str>) -> SqlError {
+        let domain = self.shown();
+        let error = match check {
+            Some(name) => SqlError::new(
+                CHECK_VIOLATION,
+                format!("value for domain {domain} violates check constraint \"{name}\""),
+            ),
+            None => SqlError::new(NOT_NULL_VIOLATION, format!("domain {domain} does not allow null values")),
+        };
+        let about = About { schema: self.namespace.clone(), constraint: check.map(str::to_owned), ..About::default() };
+        SqlError { about: Some(Box::new(about)), ..error }
+    }
+}
+
+impl Domains {
+    #[must_use]
+    pub fn by_oid(&self, oid: u32) -> Option<&Arc<DomainType>> {
+        self.0.iter().find(|of| of.oid == oid)
+    }
+
+    #[must_use]
+    pub fn by_name(&self, name: &Name) -> Option<&Arc<DomainType>> {
         self.0.iter().find(|of| {
             of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
         })

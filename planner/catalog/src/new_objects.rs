@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
+use meridian_planner_binder::types::{DomainType, Domains};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::continuous::INTERNAL;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::Privileges;
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -58,10 +63,48 @@ impl StatementCatalog {
         self.namespace_of(&qualified).map_or(Ok(()), |_| Err(relation_exists(name)))
     }
 
-    /// The modifier of a column whose type is not built in.
-    pub fn enum_modifier(&self, name: &Name) -> Result<Modifier, SqlError> {
-        let found = self.object(name).filter(|object| matches!(object.kind, ObjectKind::Enum(_)));
-        found.map(|object| Modifier::Enum(object.oid)).ok_or_else(|| unknown_type(&name.name))
+    /// Gives a column the type of this name, for which texts or arrays of texts have stood in.
+    pub fn resolve_type(&self, column: &mut Column, name: &Name) -> Result<(), SqlError> {
+        let is_array = matches!(column.sql_type, SqlType::Array(_));
+        let is_name = name.name == "name" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+        let object = self.object(name);
+        column.modifier = Some(match object.as_ref().map(|object| (object.oid, &object.kind)) {
+            _ if is_name => Modifier::Name,
+            Some((oid, ObjectKind::Enum(_))) => Modifier::Enum(if is_array { oid | ARRAY_OID_BIT } else { oid }),
+            Some((_, ObjectKind::Domain(_))) if is_array => {
+                return Err(SqlError::unsupported("arrays of domains are not supported"));
+            }
+            Some((oid, ObjectKind::Domain(domain))) => {
+                column.sql_type = domain.value.sql_type.clone();
+                Modifier::of_domain(oid, domain.value.base_modifier())
+            }
+            _ => return Err(unknown_type(&name.name)),
+        });
+        Ok(())
+    }
+
+    pub fn domains(&self) -> Domains {
+        Domains(self.overlay.objects_of(&self.view).filter_map(|object| self.domain(object).map(Arc::new)).collect())
+    }
+
+    fn domain(&self, object: &Object) -> Option<DomainType> {
+        let ObjectKind::Domain(own) = &object.kind else { return None };
+        let (namespace, name, mut value) = (object.namespace.clone(), object.name.clone(), own.value.clone());
+        let is_visible = self.namespace_of(&Name { schema: None, name: name.clone() }) == Some(&namespace);
+        let (mut lineage, mut not_null, mut checks) = (vec![object.oid], value.not_null, Vec::new());
+        if let Some(below) = value.domain_oid().and_then(|oid| self.domain(self.object_by_oid(oid)?)) {
+            value.default = value.default.or(below.value.default);
+            lineage.extend(below.lineage);
+            (not_null, checks) = (not_null || below.not_null, below.checks);
+        }
+        let inherited = checks.len();
+        for check in &own.checks {
+            if let ConstraintKind::Check(text) = &check.kind {
+                checks.push((check.name.clone(), text.clone()));
+            }
+        }
+        checks[inherited..].sort();
+        Some(DomainType { oid: object.oid, namespace, name, is_visible, lineage, value, not_null, checks })
     }
 }
 

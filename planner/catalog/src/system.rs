@@ -11,6 +11,7 @@ mod types;
 mod relations;
 
 mod enums;
+mod domains;
 mod code;
 mod comments;
 mod constraints;

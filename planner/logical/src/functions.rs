@@ -4,6 +4,7 @@ pub mod session;
 pub(crate) mod advisory;
 pub(crate) mod closure;
 pub mod convert;
+pub(crate) mod domains;
 pub(crate) mod enums;
 pub mod identifiers;
 pub(crate) mod or_empty;

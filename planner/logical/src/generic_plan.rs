@@ -20,6 +20,7 @@ use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::without_type;
 use meridian_planner_binder::binder::Parameter;
 use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::fingerprint::Fingerprint;
@@ -192,7 +193,7 @@ impl<'a> GenericPlanBuilder<'a> {
             let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
             let value = &parameters[*index];
             // The comparison of a numeric without limits depends on its digits.
-            let is_plain = !value.is_null() && value.data_type() != UNLIMITED;
+            let is_plain = !value.is_null() && value.data_type() != UNLIMITED && without_type(value).is_none();
             compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
         let generic_parameters = (0..parameters.len()).filter(is_generic).collect();

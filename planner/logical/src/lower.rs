@@ -12,6 +12,8 @@ mod texts;
 mod casts;
 mod keys;
 mod json;
+mod verbatim;
+mod domains;
 mod calls;
 mod choices;
 mod aggregates;

@@ -3,13 +3,16 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::catalog::{Catalog, Found, View};
 use meridian_planner_binder::registry::{Function, Kind};
 use meridian_planner_binder::tree::{Expr, Table};
+use meridian_planner_binder::types::DomainType;
 use meridian_planner_binder::types::{Enums, Field, Record, Type};
 use meridian_planner_syntax::name::Name;
+use meridian_proto::modifier::DOMAIN_KEY;
 
 use crate::lower::{Statement, derive};
 use crate::relations::{Facts, Relations};
@@ -50,9 +53,11 @@ impl<'a> Names<'a> {
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
         let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
+        let domain_of = |field: &FieldRef| field.metadata().get(DOMAIN_KEY)?.parse().ok();
+        let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);
         let (name, handle) = (qualified(&facts), Arc::new(provider));
-        Ok(Found::Table(Table { name, columns, key: facts.key, is_hypertable: facts.is_hypertable, handle }))
+        Ok(Found::Table(Table { name, columns, domains, key: facts.key, is_hypertable: facts.is_hypertable, handle }))
     }
 }
 
@@ -71,6 +76,12 @@ impl Catalog for Names<'_> {
             Found::View(view) => (view.name, view.columns),
         };
         Some(Type::Record(Arc::new(Record { name: Some(name), fields })))
+    }
+
+    fn domain(&self, name: &Name) -> Option<(Arc<DomainType>, Field)> {
+        let domain = Arc::clone(self.relations().objects().domains().by_name(name)?);
+        let base = self.field(&domain.value.field());
+        Some((domain, base))
     }
 
     fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {

@@ -16,6 +16,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
 use meridian_planner_binder::registry;
 use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
@@ -109,6 +110,10 @@ impl<'a> Planning<'a> {
 
     pub fn enums(&self) -> Enums {
         self.relations.enums()
+    }
+
+    pub fn domains(&self) -> Domains {
+        self.relations.objects().domains()
     }
 
     /// The types that the parameters have got so far.

@@ -4,6 +4,7 @@
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use bytes::BytesMut;
 use meridian_proto::SqlType;
+use meridian_proto::packed::Packed;
 
 use crate::builder::{from_binary, from_text};
 use crate::copy::{CopyDecoder, CopyEncoder, CopyError, CopyFormat, CopyHeader, CopyOptions};
@@ -124,7 +125,7 @@ pub fn columns() -> Vec<(String, SqlType)> {
 
 /// All types, and arrays of some of them.
 #[must_use]
-pub fn types() -> [SqlType; 23] {
+pub fn types() -> [SqlType; 30] {
     let array = |of: SqlType| SqlType::Array(Box::new(of));
     [
         SqlType::Bool,
@@ -150,5 +151,12 @@ pub fn types() -> [SqlType; 23] {
         array(SqlType::Text),
         array(SqlType::Numeric(None)),
         array(SqlType::Timestamptz),
+        SqlType::Json,
+        SqlType::Packed(Packed::Inet),
+        SqlType::Packed(Packed::Cidr),
+        SqlType::Packed(Packed::Timetz),
+        SqlType::Packed(Packed::NumRange),
+        SqlType::Packed(Packed::DateRange),
+        SqlType::Packed(Packed::TstzRange),
     ]
 }

@@ -12,6 +12,9 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, IntervalMonthDayNano};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::packed::Packed;
+use meridian_proto::packed::zoned_time::ZonedTime;
+use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US, US_PER_DAY};
 
@@ -25,6 +28,7 @@ use crate::format::Format;
 use crate::types::integer::exact;
 use crate::types::numeric::Limits;
 use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, string, uuid};
+use crate::types::{network, range};
 
 /// Collects the values of one column. After an error the builder must be dropped.
 pub struct ColumnBuilder {
@@ -54,6 +58,8 @@ enum Values {
     Uuid(FixedSizeBinaryBuilder),
     Bytea(BinaryBuilder),
     Jsonb(StringBuilder),
+    Json(StringBuilder),
+    Packed(BinaryBuilder, Packed),
     Array(Box<ArrayValues>),
 }
 
@@ -99,6 +105,8 @@ impl ColumnBuilder {
             SqlType::Uuid => Values::Uuid(FixedSizeBinaryBuilder::with_capacity(capacity, 16)),
             SqlType::Bytea => Values::Bytea(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES)),
             SqlType::Jsonb => Values::Jsonb(text()),
+            SqlType::Json => Values::Json(text()),
+            SqlType::Packed(of) => Values::Packed(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES), *of),
             SqlType::Array(element_type) => Values::Array(Box::new(ArrayValues {
                 element_type: (**element_type).clone(),
                 elements: Self::new(element_type, capacity),
@@ -113,7 +121,7 @@ impl ColumnBuilder {
     #[must_use]
     pub fn with_modifier(mut self, modifier: Option<Modifier>) -> Self {
         if let Values::Interval(_, of) = &mut self.values {
-            *of = modifier;
+            *of = modifier.and_then(|modifier| modifier.base(&SqlType::Interval));
         }
         self
     }
@@ -182,6 +190,10 @@ impl ColumnBuilder {
             Values::Uuid(builder) => append_uuid(builder, uuid::parse(text)?)?,
             Values::Bytea(builder) => append_bytes(builder, &bytea::parse(text)?, &mut self.byte_count)?,
             Values::Jsonb(builder) => append_text(builder, &jsonb::normalise(text)?, &mut self.byte_count)?,
+            Values::Json(builder) => append_text(builder, jsonb::check(text)?, &mut self.byte_count)?,
+            Values::Packed(builder, of) => {
+                append_bytes(builder, &packed_of_text(*of, text, format)?, &mut self.byte_count)?
+            }
             Values::Array(values) => {
                 for element in array::parse(text)? {
                     match element {
@@ -227,6 +239,8 @@ impl ColumnBuilder {
             Values::Uuid(builder) => append_uuid(builder, uuid::parse_binary(bytes)?)?,
             Values::Bytea(builder) => append_bytes(builder, bytes, &mut self.byte_count)?,
             Values::Jsonb(builder) => append_text(builder, &jsonb::parse_binary(bytes)?, &mut self.byte_count)?,
+            Values::Json(builder) => append_text(builder, jsonb::check(bytes)?, &mut self.byte_count)?,
+            Values::Packed(builder, of) => append_bytes(builder, &packed_of_binary(*of, bytes)?, &mut self.byte_count)?,
             Values::Array(values) => {
                 for element in array::parse_binary(bytes, values.element_type.oid())? {
                     match element {
@@ -252,13 +266,15 @@ impl ColumnBuilder {
             Values::Float8(builder) => builder.append_null(),
             Values::Numeric(builder, _) => builder.append_null(),
             Values::Unlimited(builder, _) => builder.append_null(),
-            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => builder.append_null(),
+            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) | Values::Json(builder) => {
+                builder.append_null()
+            }
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => builder.append_null(),
             Values::Date(builder, _) => builder.append_null(),
             Values::Time(builder) => builder.append_null(),
             Values::Interval(builder, _) => builder.append_null(),
             Values::Uuid(builder) => builder.append_null(),
-            Values::Bytea(builder) => builder.append_null(),
+            Values::Bytea(builder) | Values::Packed(builder, _) => builder.append_null(),
             // Finishing an array with `false` adds no elements, so it cannot fail.
             Values::Array(values) => drop(values.finish_array(false)),
         }
@@ -276,13 +292,15 @@ impl ColumnBuilder {
             Values::Float8(builder) => builder.len(),
             Values::Numeric(builder, _) => builder.len(),
             Values::Unlimited(builder, _) => builder.len(),
-            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => builder.len(),
+            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) | Values::Json(builder) => {
+                builder.len()
+            }
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => builder.len(),
             Values::Date(builder, _) => builder.len(),
             Values::Time(builder) => builder.len(),
             Values::Interval(builder, _) => builder.len(),
             Values::Uuid(builder) => builder.len(),
-            Values::Bytea(builder) => builder.len(),
+            Values::Bytea(builder) | Values::Packed(builder, _) => builder.len(),
             Values::Array(values) => values.ends.len(),
         }
     }
@@ -312,13 +330,15 @@ impl ColumnBuilder {
             Values::Float8(builder) => Arc::new(builder.finish()),
             Values::Numeric(builder, _) => Arc::new(builder.finish()),
             Values::Unlimited(builder, _) => Arc::new(builder.finish()),
-            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => Arc::new(builder.finish()),
+            Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) | Values::Json(builder) => {
+                Arc::new(builder.finish())
+            }
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => Arc::new(builder.finish()),
             Values::Date(builder, _) => Arc::new(builder.finish()),
             Values::Time(builder) => Arc::new(builder.finish()),
             Values::Interval(builder, _) => Arc::new(builder.finish()),
             Values::Uuid(builder) => Arc::new(builder.finish()),
-            Values::Bytea(builder) => Arc::new(builder.finish()),
+            Values::Bytea(builder) | Values::Packed(builder, _) => Arc::new(builder.finish()),
             Values::Array(values) => Arc::new(values.finish()),
         }
     }
@@ -374,6 +394,35 @@ fn append_uuid(builder: &mut FixedSizeBinaryBuilder, value: [u8; 16]) -> Result<
 
 fn too_large() -> ValueError {
     ValueError::new(PROGRAM_LIMIT_EXCEEDED, "too many bytes in one column of a batch")
+}
+
+fn packed_of_text(of: Packed, text: &[u8], format: &Format) -> Result<Vec<u8>, ValueError> {
+    Ok(match SqlType::Packed(of).subtype() {
+        Some(subtype) => {
+            range::of_ends(range::parse(text)?, &subtype, |end| from_text(&subtype, end, format))?.encode()
+        }
+        None if of == Packed::Timetz => datetime::parse_timetz(text, format)?.encode(),
+        None => network::parse(text, of)?.encode(),
+    })
+}
+
+fn packed_of_binary(of: Packed, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
+    Ok(match SqlType::Packed(of).subtype() {
+        Some(subtype) => {
+            range::of_ends(range::parse_binary(bytes)?, &subtype, |end| from_binary(&subtype, end))?.encode()
+        }
+        None if of == Packed::Timetz => timetz_of_binary(bytes)?.encode(),
+        None => network::parse_binary(bytes, of)?.encode(),
+    })
+}
+
+/// Reads microseconds, and seconds west of UTC.
+fn timetz_of_binary(bytes: &[u8]) -> Result<ZonedTime, ValueError> {
+    let (us, west_s) = bytes.split_at(bytes.len().min(8));
+    let local_us = time_of_binary(i64::from_be_bytes(exact(us)?))?;
+    let time = ZonedTime { local_us, east_s: i32::from_be_bytes(exact(west_s)?).saturating_neg() };
+    let out_of_range = || ValueError::new(INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range");
+    Some(time).filter(|time| time.has_valid_zone()).ok_or_else(out_of_range)
 }
 
 fn timestamp_of_binary(since_2000_us: i64) -> Result<i64, ValueError> {

@@ -8,7 +8,7 @@ use meridian_pgtypes::arbitrary::{copy_arbitrary, types, value_arbitrary};
 use meridian_pgtypes::{Encoder, Format, from_text};
 
 /// A text for each of [`types`].
-const TEXTS: [&str; 23] = [
+const TEXTS: [&str; 30] = [
     "true",
     "-32768",
     "2147483647",
@@ -32,6 +32,13 @@ const TEXTS: [&str; 23] = [
     r#"{"a b",NULL,"\"{}\\",c}"#,
     "{1.50,NULL,-0.001}",
     r#"{"2024-02-29 12:34:56+00",infinity,NULL}"#,
+    r#" {"b": 1e400, "b" : "\u0000"}"#,
+    "::ffff:10.1.2.3/120",
+    "192.168",
+    "23:59:59.5-15:59:01",
+    "(1.50,2.000]",
+    "[0044-03-15 BC,infinity]",
+    r#"["2024-02-29 12:34:56+05:30",)"#,
 ];
 
 const COPIES: [(&str, u8, &[u8]); 5] = [

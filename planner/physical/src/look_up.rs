@@ -16,6 +16,7 @@ use datafusion::physical_plan::filter::FilterExecBuilder;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::with_short_numbers;
+use meridian_proto::packed::Packed;
 
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::push_down::for_shards;
@@ -36,9 +37,14 @@ pub fn rows_like(
     let schema = table.schema.arrow();
     let mut predicates = Vec::new();
     for (position, values) in positions.iter().zip(values) {
-        // A jsonb with 1 equals one with 1.0.
+        // A jsonb or a numrange with 1 equals one with 1.0.
         let has_numbers = || values.as_string::<i32>().iter().flatten().any(|text| with_short_numbers(text).is_some());
-        if table.schema.columns[*position].sql_type != SqlType::Jsonb || !has_numbers() {
+        let is_written_freely = match table.schema.columns[*position].sql_type {
+            SqlType::Jsonb => has_numbers(),
+            SqlType::Packed(Packed::NumRange) => true,
+            _ => false,
+        };
+        if !is_written_freely {
             predicates.extend(predicates_of(&schema, *position, values)?);
         }
     }

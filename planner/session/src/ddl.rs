@@ -5,6 +5,7 @@ mod create_table;
 pub(crate) mod alter_column;
 mod dependents;
 mod definitions;
+mod domains;
 mod objects;
 mod continuous;
 mod alter_table;

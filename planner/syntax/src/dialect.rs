@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::supervision::checkpoint;
+use meridian_proto::packed::Packed;
 
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
 /// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
@@ -108,7 +109,7 @@ impl Dialect for Postgres {
         if is_values(parser) {
             return Some(subquery(parser));
         }
-        interval_of_digits(parser).map(Ok).or_else(|| self.prefix_operator(parser))
+        interval_of_digits(parser).or_else(|| typed_literal(parser)).map(Ok).or_else(|| self.prefix_operator(parser))
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
@@ -272,6 +273,17 @@ fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
         data_type: DataType::Interval { fields: None, precision: Some(digits) },
         format: None,
     })
+}
+
+/// Reads a literal such as `inet '10.0.0.1'`, for the built-in types that sqlparser does not know.
+fn typed_literal(parser: &mut Parser) -> Option<Expr> {
+    let [word, text] = parser.peek_tokens_ref();
+    let (Token::Word(name), Token::SingleQuotedString(literal)) = (&word.token, &text.token) else { return None };
+    Some(name.value.to_ascii_lowercase()).filter(|name| name == "name" || Packed::parse(name).is_some())?;
+    let expr = Box::new(Expr::Value(Value::SingleQuotedString(literal.clone()).with_span(text.span)));
+    let data_type = parser.parse_data_type().ok()?;
+    parser.advance_token();
+    Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None })
 }
 
 /// Whether the postfix operator ISNULL comes next. sqlparser would take it for the name of the column.

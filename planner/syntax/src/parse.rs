@@ -26,6 +26,7 @@ use crate::statements::copy::parse_copy;
 use crate::statements::cursors::{close, declare, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::{discard, unlisten};
+use crate::statements::domains::create_domain;
 use crate::statements::extensions::create_extension;
 use crate::statements::hypertable::find_call;
 use crate::statements::lock_table::lock;
@@ -114,7 +115,10 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "reassign" => roles::reassign_owned(cursor),
         "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
         "alter" if cursor.is_word_at(1, "table") => alter_table(cursor),
-        "alter" if let Some(kind) = dropped(cursor).filter(|kind| *kind == Dropped::Type || !changes_owner(cursor)) => {
+        "alter"
+            if let Some(kind) = dropped(cursor)
+                .filter(|kind| matches!(kind, Dropped::Type | Dropped::Domain) || !changes_owner(cursor)) =>
+        {
             alter_object(cursor, kind)
         }
         "alter" if is_role_at(cursor, 1) || has_owner(cursor) => roles::alter(cursor),
@@ -245,6 +249,9 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if cursor.is_word_at(1, "type") {
         return create_type(cursor);
+    }
+    if cursor.is_word_at(1, "domain") {
+        return create_domain(cursor);
     }
     if !is_table {
         return create_object(cursor);

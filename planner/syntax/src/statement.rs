@@ -16,6 +16,7 @@ use meridian_proto::{ColumnId, SqlType};
 use crate::fingerprint::Fingerprint;
 use crate::name::Name;
 use crate::routines::statement::CodeStatement;
+use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
 use crate::statements::constraints::ConstraintSpec;
 use crate::statements::continuous::ContinuousStatement;
@@ -344,6 +345,8 @@ pub enum ObjectChange {
     Rename(String),
     Own(RoleSpec),
     Sequence(SequenceChange),
+    /// A change of a domain, as one of its column. VALIDATE CONSTRAINT has no action.
+    Domain(Vec<TableAction>),
     AddLabel {
         label: String,
         if_not_exists: bool,
@@ -384,6 +387,8 @@ pub enum NewObject {
         owner: Option<RoleSpec>,
     },
     Enum(Vec<String>),
+    /// A domain, as a table with one column.
+    Domain(Box<CreateTable>),
 }
 
 /// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
@@ -402,6 +407,7 @@ pub enum Dropped {
     Schema,
     Index,
     Type,
+    Domain,
     Function,
     Trigger,
 }
@@ -416,6 +422,7 @@ impl Dropped {
             Self::Schema => "schema",
             Self::Index => "index",
             Self::Type => "type",
+            Self::Domain => "domain",
             Self::Function => "function",
             Self::Trigger => "trigger",
         }
@@ -423,7 +430,9 @@ impl Dropped {
 
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
-        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type].into_iter().find(|kind| kind.word() == word)
+        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type, Self::Domain]
+            .into_iter()
+            .find(|kind| kind.word() == word)
     }
 }
 

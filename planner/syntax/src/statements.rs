@@ -13,6 +13,7 @@ pub(crate) mod copy;
 pub mod table_options;
 pub(crate) mod create_table;
 pub(crate) mod cursors;
+pub mod domains;
 pub(crate) mod definitions;
 pub mod continuous;
 pub mod hypertable;

@@ -8,6 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
+use meridian_proto::packed::Packed;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 /// The schema of rows that a gateway creates itself.
@@ -16,7 +17,6 @@ pub fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
 }
 
-const NUMERIC_DIGITS_MAX: u64 = 38;
 pub const VARCHAR_LENGTH_MAX: u32 = 10_485_760;
 
 /// The SQL type for a type name.
@@ -29,7 +29,13 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         DataType::Float4 | DataType::Real => SqlType::Float4,
         DataType::Float8 | DataType::DoublePrecision => SqlType::Float8,
         DataType::Float(precision) => float(*precision)?,
-        DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => numeric(*limits)?,
+        DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => match numeric_limits(*limits)?
+        {
+            Some((precision, scale)) if Modifier::of_numeric(precision, scale).is_none() => {
+                SqlType::Numeric(Some((precision as u8, scale as i8)))
+            }
+            _ => SqlType::Numeric(None),
+        },
         DataType::Text => SqlType::Text,
         DataType::Varchar(length) | DataType::CharacterVarying(length) | DataType::CharVarying(length) => {
             SqlType::Varchar(character_length(*length)?)
@@ -41,21 +47,16 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         },
         DataType::Date => SqlType::Date,
         DataType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => SqlType::Time,
-        DataType::Time(..) => {
-            return Err(SqlError::unsupported("type time with time zone is not supported")
-                .with_hint("Use timestamp with time zone."));
-        }
+        DataType::Time(..) => SqlType::Packed(Packed::Timetz),
         DataType::Interval { .. } => SqlType::Interval,
         DataType::Uuid => SqlType::Uuid,
         DataType::Bytea => SqlType::Bytea,
         DataType::JSONB => SqlType::Jsonb,
-        DataType::JSON => {
-            return Err(SqlError::unsupported("type json is not supported").with_hint("Use jsonb."));
-        }
+        DataType::JSON => SqlType::Json,
         DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) if modifier(element)?.is_some() => {
             let element = element.to_string().to_ascii_lowercase();
             return Err(SqlError::unsupported(format!("arrays of type {element} are not supported"))
-                .with_hint("Leave out the digits: arrays keep microseconds."));
+                .with_hint("Leave out the digits: arrays then keep all of them."));
         }
         DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => match sql_type(element)? {
             // PostgreSQL does not distinguish int[][] from int[] either, but its values may have any number of
@@ -98,9 +99,9 @@ fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {
     }
 }
 
-fn numeric(limits: ExactNumberInfo) -> Result<SqlType, SqlError> {
+fn numeric_limits(limits: ExactNumberInfo) -> Result<Option<(u16, i16)>, SqlError> {
     let (precision, scale) = match limits {
-        ExactNumberInfo::None => return Ok(SqlType::Numeric(None)),
+        ExactNumberInfo::None => return Ok(None),
         ExactNumberInfo::Precision(precision) => (precision, 0),
         ExactNumberInfo::PrecisionAndScale(precision, scale) => (precision, scale),
     };
@@ -108,17 +109,11 @@ fn numeric(limits: ExactNumberInfo) -> Result<SqlType, SqlError> {
         let message = format!("NUMERIC precision {precision} must be between 1 and 1000");
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     }
-    if precision > NUMERIC_DIGITS_MAX {
-        return Err(SqlError::unsupported(format!(
-            "numeric with more than {NUMERIC_DIGITS_MAX} digits is not supported"
-        )));
+    if !(-1000..=1000).contains(&scale) {
+        let message = format!("NUMERIC scale {scale} must be between -1000 and 1000");
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     }
-    match i8::try_from(scale) {
-        Ok(scale) if scale >= 0 && scale.unsigned_abs() <= precision as u8 => {
-            Ok(SqlType::Numeric(Some((precision as u8, scale))))
-        }
-        _ => Err(SqlError::unsupported(format!("numeric scale {scale} must be between 0 and its precision"))),
-    }
+    Ok(Some((precision as u16, scale as i16)))
 }
 
 fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlError> {
@@ -134,11 +129,14 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
     }
 }
 
-/// The modifier in the name of a time type, such as a number of digits.
+/// The modifier in the name of a time type or a wide numeric, such as a number of digits.
 pub fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlError> {
     let of = |digits: &Option<u64>| digits.map(|digits| Modifier::Digits(kept_digits(digits)));
     Ok(match data_type {
         DataType::Timestamp(digits, _) | DataType::Time(digits, _) => of(digits),
+        DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => {
+            numeric_limits(*limits)?.and_then(|(precision, scale)| Modifier::of_numeric(precision, scale))
+        }
         DataType::Interval { fields: None, precision: None } => None,
         DataType::Interval { fields, precision } => {
             let fields = fields.as_ref().map(|fields| interval_fields(&fields.to_string())).transpose()?;

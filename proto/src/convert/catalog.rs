@@ -23,7 +23,8 @@ impl From<Column> for wire::Column {
             sql_type: column.sql_type.stored_name(),
             not_null: column.not_null,
             default_sql: column.default,
-            modifier: column.modifier.map(Modifier::typmod),
+            modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(Modifier::typmod),
+            domain: column.modifier.and_then(Modifier::domain_oid),
         }
     }
 }
@@ -39,10 +40,11 @@ impl TryFrom<wire::Column> for Column {
             Some(modifier) => Ok(modifier),
             None => error(format!("type {sql_type} has no modifier {typmod}")),
         });
+        let modifier = modifier.transpose()?;
         Ok(Self {
             id: ColumnId(narrow(wire.id, "column id")?),
             name: wire.name,
-            modifier: modifier.transpose()?,
+            modifier: wire.domain.map(|oid| Modifier::of_domain(oid, modifier)).or(modifier),
             sql_type,
             not_null: wire.not_null,
             default: wire.default_sql,

@@ -2,6 +2,7 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::ids::{ColumnId, TableId};
+use crate::object::Domain;
 use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View};
 use crate::types::SqlType;
 use crate::wire;
@@ -14,6 +15,10 @@ impl From<Object> for wire::Object {
             ObjectKind::View(view) => Wire::View(view.into()),
             ObjectKind::Schema => Wire::Schema(wire::Done {}),
             ObjectKind::Enum(labels) => Wire::Labels(wire::EnumLabels { labels }),
+            ObjectKind::Domain(domain) => Wire::Domain(wire::Domain {
+                value: Some(domain.value.into()),
+                checks: domain.checks.into_iter().map(Into::into).collect(),
+            }),
             ObjectKind::Routine(StoredRoutine { name, definition }) => {
                 Wire::Routine(wire::Routine { name, definition })
             }
@@ -33,6 +38,10 @@ impl TryFrom<wire::Object> for Object {
             Wire::View(view) => ObjectKind::View(view.try_into()?),
             Wire::Schema(_) => ObjectKind::Schema,
             Wire::Labels(labels) => ObjectKind::Enum(labels.labels),
+            Wire::Domain(domain) => ObjectKind::Domain(Box::new(Domain {
+                value: required(domain.value, "base type of a domain")?.try_into()?,
+                checks: domain.checks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            })),
             Wire::Routine(wire::Routine { name, definition }) => {
                 ObjectKind::Routine(StoredRoutine { name, definition })
             }

@@ -106,6 +106,18 @@ enum Kind {
 impl<'a> View<'a> {
     /// Splits a byte string; `None` if it is not one of a numeric.
     fn of(bytes: &'a [u8]) -> Option<Self> {
+        let view = Self::of_key(bytes)?;
+        let zeros = match *bytes.get(view.key_length..)? {
+            [] => 0,
+            [MANY_ZEROS, high, low] => u32::from(u16::from_be_bytes([high, low])),
+            [count] => count.into(),
+            _ => return None,
+        };
+        Some(Self { zeros, ..view })
+    }
+
+    /// Splits the key with which the bytes begin.
+    fn of_key(bytes: &'a [u8]) -> Option<Self> {
         let (&first, rest) = bytes.split_first()?;
         let mask = if first < ZERO { 0xff } else { 0 };
         let special = |kind| Some(Self { mask, kind, exponent: 0, pairs: &[], key_length: 1, zeros: 0 });
@@ -126,13 +138,7 @@ impl<'a> View<'a> {
                 (&pairs[..count], length + count + 2)
             }
         };
-        let zeros = match *bytes.get(end..)? {
-            [] => 0,
-            [MANY_ZEROS, high, low] => u32::from(u16::from_be_bytes([high, low])),
-            [count] => count.into(),
-            _ => return None,
-        };
-        Some(Self { mask, kind: Kind::Finite, exponent, pairs, key_length: end, zeros })
+        Some(Self { mask, kind: Kind::Finite, exponent, pairs, key_length: end, zeros: 0 })
     }
 
     fn pairs(&self) -> impl Iterator<Item = u8> {
@@ -152,6 +158,12 @@ impl<'a> View<'a> {
 #[must_use]
 pub fn key(bytes: &[u8]) -> &[u8] {
     View::of(bytes).map_or(bytes, |view| &bytes[..view.key_length])
+}
+
+/// The key with which the bytes begin, and all that follows it.
+#[must_use]
+pub fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    bytes.split_at_checked(View::of_key(bytes)?.key_length)
 }
 
 /// Decodes a byte string; `None` if it is not one of a numeric.

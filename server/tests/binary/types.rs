@@ -5,9 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
-use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::types::{FromSql, IsNull, Kind, ToSql, Type, to_sql_checked};
 
-use crate::common::{Node, Sql};
+use crate::common::{Node, Postgres, Sql, sqlstate_of};
 
 /// Column definition and values as PostgreSQL prints them.
 const TYPES: &[(&str, &[&str])] = &[
@@ -29,6 +29,22 @@ const TYPES: &[(&str, &[&str])] = &[
     ("uuid", &["a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"]),
     ("bytea", &["\\x", "\\xdeadbeef00"]),
     ("jsonb", &["{\"a\": [1, 2, {\"b\": null}], \"c\": \"d\"}", "null", "1.50"]),
+    ("json", &[" {\"b\": 1e2,\n\"b\" : \"\\u0000\"}", "null"]),
+    ("name", &["", "söme name"]),
+    ("numeric(50,3)", &["12345678901234567890123456789012345678901234567.890", "-0.001", "NaN"]),
+    ("timetz", &["00:00:00+15:59", "24:00:00-03:30:01", "12:34:56.789012+00"]),
+    ("inet", &["10.1.2.3", "10.1.2.3/8", "2001:db8::1/64", "::ffff:1.2.3.4"]),
+    ("cidr", &["0.0.0.0/0", "10.1.2.3/32", "2001:db8::/32"]),
+    ("int4range", &["empty", "[-2147483648,2147483647)", "(,)"]),
+    ("int8range", &["(,5)", "[5,)"]),
+    ("numrange", &["(1.50,2.000]", "[-Infinity,NaN]"]),
+    ("tsrange", &["[\"2024-02-29 12:34:56.789012\",infinity]"]),
+    ("tstzrange", &["(\"2024-02-29 12:34:56+00\",)"]),
+    ("daterange", &["[\"0044-03-15 BC\",2024-02-29)"]),
+    ("json[]", &["{\"[1,  2]\",NULL}"]),
+    ("name[]", &["{a,NULL}"]),
+    ("inet[]", &["{10.1.2.3/8,NULL,::1}"]),
+    ("int4range[]", &["{\"[1,2)\",empty}"]),
     ("integer[]", &["{}", "{1,NULL,3}"]),
     ("text[]", &["{a,\"with space\",\"\",NULL,\"NULL\"}"]),
     ("double precision[]", &["{1.5,NaN}"]),
@@ -131,6 +147,80 @@ async fn every_type_travels_as_binary() {
         check_copy(&sql, &format!("{table}_copy"), &expected, name).await;
     }
     node.assert_no_panic();
+}
+
+/// Drivers decode a result by its type's OID, and expect PostgreSQL's bytes.
+#[tokio::test]
+async fn stored_values_have_postgresqls_binary_forms_after_a_restart() {
+    let (mut node, postgres) = (Node::start(), Postgres::start());
+    let columns: Vec<_> = TYPES.iter().enumerate().map(|(number, (name, _))| format!("c{number} {name}")).collect();
+    let row = |id: usize| {
+        let literal = |value: &&str| format!("'{}'", value.replace('\'', "''"));
+        let values = TYPES.iter().map(|(_, values)| values.get(id).map_or_else(|| "NULL".to_owned(), literal));
+        format!("({id}, {})", values.collect::<Vec<_>>().join(", "))
+    };
+    let rows: Vec<_> = (0..6).map(row).collect();
+    let (ours, theirs) = (node.connect().await, postgres.connect().await);
+    for sql in [&ours, &theirs] {
+        sql.run(&format!("CREATE TABLE m (id int NOT NULL, {})", columns.join(", "))).await;
+    }
+    ours.run("SELECT create_hypertable('m', 'id', chunk_time_interval => 2)").await;
+    ours.run("ALTER TABLE m SET (timescaledb.compress)").await;
+    for sql in [&ours, &theirs] {
+        sql.run(&format!("INSERT INTO m VALUES {}", rows.join(", "))).await;
+    }
+    ours.run("SELECT compress_chunk(c) FROM show_chunks('m', older_than => 2) c").await;
+    node.restart();
+    let ours = node.connect().await;
+    for (number, (name, _)) in TYPES.iter().enumerate() {
+        let query = format!("SELECT c{number} FROM m ORDER BY id");
+        assert_eq!(binary_rows(&ours, &query).await, binary_rows(&theirs, &query).await, "{name}");
+    }
+}
+
+async fn binary_rows(sql: &Sql, query: &str) -> Vec<(u32, Option<Vec<u8>>)> {
+    let rows = sql.client.query(query, &[]).await.unwrap();
+    rows.iter().map(|row| (row.columns()[0].type_().oid(), row.get::<_, Option<Raw>>(0).map(|raw| raw.0))).collect()
+}
+
+#[tokio::test]
+async fn parameters_keep_their_declared_types() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (b jsonb, a inet)").await;
+    let (json, inet) = (Raw(br#"{"b":1,"a":2}"#.to_vec()), Raw(vec![2, 8, 0, 4, 10, 1, 2, 3]));
+    let values = [(&json as &(dyn ToSql + Sync), Type::JSON), (&inet, Type::INET)];
+    sql.client.query_typed("INSERT INTO t VALUES ($1, $2)", &values).await.unwrap();
+    let query = "SELECT concat_ws('|', b, json_build_array($1), host($2)) FROM t WHERE a = $2 AND b @> $1";
+    for _ in 0..3 {
+        let rows = sql.client.query_typed(query, &values).await.unwrap();
+        assert_eq!(rows[0].get::<_, &str>(0), r#"{"a": 2, "b": 1}|[{"b":1,"a":2}]|10.1.2.3"#);
+    }
+    let text = [(&"no address" as &(dyn ToSql + Sync), Type::TEXT)];
+    let error = sql.client.query_typed("INSERT INTO t (a) VALUES ($1)", &text).await.unwrap_err();
+    assert_eq!(sqlstate_of(&error), "22P02");
+}
+
+#[tokio::test]
+async fn copy_and_drivers_meet_enums_and_domains() {
+    let mut node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE DOMAIN positive AS int DEFAULT 7 CHECK (VALUE > 0)").await;
+    sql.run("CREATE TABLE t (moods mood[], p positive)").await;
+    node.restart();
+    let sql = node.connect().await;
+    for (data, sqlstate) in [("{ok,glad}\t1\n", "22P02"), ("{ok}\t0\n", "23514")] {
+        assert_eq!(sqlstate_of(&sql.copy("COPY t FROM STDIN", data).await.unwrap_err()), sqlstate, "{data}");
+    }
+    sql.copy("COPY t (moods) FROM STDIN", "{ok,NULL}\n").await.unwrap();
+    let row = sql.client.query_one("SELECT moods, p FROM t", &[]).await.unwrap();
+    let (moods, array) = (row.get::<_, Raw>(0), row.columns()[0].type_());
+    let Kind::Array(element) = array.kind() else { panic!("{array:?} is no array") };
+    assert_eq!((element.name(), &moods.0[8..12], row.get::<_, i32>(1)), ("mood", &element.oid().to_be_bytes()[..], 7));
+    sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&moods, &2]).await.unwrap();
+    let refused = sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&moods, &0]).await.unwrap_err();
+    assert_eq!(sqlstate_of(&refused), "23514");
+    assert_eq!(sql.rows("SELECT * FROM t ORDER BY p").await, ["{ok,NULL}|2", "{ok,NULL}|7"]);
 }
 
 async fn check_copy(sql: &Sql, table: &str, expected: &[String], name: &str) {

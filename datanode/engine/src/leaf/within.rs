@@ -52,7 +52,7 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             let strings = array.as_string_opt::<i32>()?;
             (bytes(strings.len(), |row| strings.value(row).as_bytes(), bound)?, true)
         }
-        SqlType::Bytea => {
+        SqlType::Bytea | SqlType::Packed(_) => {
             let binary = array.as_binary_opt::<i32>()?;
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
@@ -64,8 +64,10 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             let binary = array.as_fixed_size_binary_opt()?;
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
-        // Padded texts, jsonb and intervals are sorted in an order of their own.
-        SqlType::Bool | SqlType::Char(_) | SqlType::Jsonb | SqlType::Interval | SqlType::Array(_) => return None,
+        // Padded texts, JSON and intervals are sorted in an order of their own.
+        SqlType::Bool | SqlType::Char(_) | SqlType::Jsonb | SqlType::Json | SqlType::Interval | SqlType::Array(_) => {
+            return None;
+        }
     })
 }
 

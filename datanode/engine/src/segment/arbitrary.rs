@@ -9,6 +9,7 @@ use std::hint::black_box;
 use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::compute::{concat, take};
 use arrow::datatypes::Int64Type;
+use meridian_proto::packed::Packed;
 use meridian_proto::types::SqlType;
 
 use super::decode::{self, Terms};
@@ -195,7 +196,16 @@ pub fn types() -> [SqlType; 13] {
 }
 
 /// Types with the same layouts as those of [`types`], but with code of their own to encode or decode them.
-fn more_types() -> [SqlType; 6] {
+fn more_types() -> [SqlType; 8] {
     let array = |of: SqlType| SqlType::Array(Box::new(of));
-    [SqlType::Int4, SqlType::Date, SqlType::Jsonb, array(SqlType::Float8), array(SqlType::Text), array(SqlType::Bool)]
+    [
+        SqlType::Int4,
+        SqlType::Date,
+        SqlType::Jsonb,
+        array(SqlType::Float8),
+        array(SqlType::Text),
+        array(SqlType::Bool),
+        SqlType::Json,
+        SqlType::Packed(Packed::Inet),
+    ]
 }

@@ -107,7 +107,7 @@ fn lists(
 fn values_bytes_max(sql_type: &SqlType, rows: usize) -> usize {
     match sql_type {
         SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb | SqlType::Bytea => DECODED_BYTES_MAX,
-        SqlType::Array(_) | SqlType::Numeric(None) => DECODED_BYTES_MAX,
+        SqlType::Array(_) | SqlType::Numeric(None) | SqlType::Json | SqlType::Packed(_) => DECODED_BYTES_MAX,
         _ => rows.saturating_mul(32).saturating_add(64 << 10),
     }
 }
@@ -123,12 +123,14 @@ fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) 
     }
     let (offsets, bytes) = (OffsetBuffer::new(decoded.offsets.into()), decoded.bytes.into());
     Ok(match sql_type {
-        SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb if decoded.is_text && is_fitting => {
+        SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb | SqlType::Json
+            if decoded.is_text && is_fitting =>
+        {
             // SAFETY: offsets ascend (checked by `OffsetBuffer`) up to the last byte, each value between two of them is
             // known to be UTF-8, and there are as many nulls as values.
             Arc::new(unsafe { StringArray::new_unchecked(offsets, bytes, nulls) })
         }
-        SqlType::Bytea => {
+        SqlType::Bytea | SqlType::Packed(_) => {
             let array = BinaryArray::try_new(offsets, bytes, nulls);
             Arc::new(array.map_err(|_| Flaw("the bytes do not make up values"))?)
         }
@@ -176,7 +178,9 @@ impl Page<'_> {
             | SqlType::Text
             | SqlType::Varchar(_)
             | SqlType::Char(_)
-            | SqlType::Jsonb => {
+            | SqlType::Jsonb
+            | SqlType::Json
+            | SqlType::Packed(_) => {
                 let decoded = self.bytes()?;
                 bytes_array(decoded, sql_type, self.nulls.take())?
             }

@@ -122,12 +122,12 @@ impl ColumnEncoder {
                 let array = array.as_string::<i32>();
                 strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out)
             }
-            SqlType::Jsonb => {
+            SqlType::Jsonb | SqlType::Json => {
                 let array = array.as_string::<i32>();
-                // jsonb is not sorted like its text, so its zone is unknown.
+                // JSON is not sorted like its text, so its zone is unknown.
                 (strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out).0, Zone::Unknown)
             }
-            SqlType::Bytea => {
+            SqlType::Bytea | SqlType::Packed(_) => {
                 let array = array.as_binary::<i32>();
                 strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out)
             }

@@ -132,14 +132,21 @@ impl Binder<'_> {
 
     fn derived(&self, function: &Function, values: &[Expr]) -> Option<Type> {
         let Implementation::Kernel(kernel) = function.implementation else { return None };
+        if values.iter().any(|value| matches!(value.of.innermost(), Type::Packed(_))) {
+            return None;
+        }
         self.catalog.derive(kernel, function.kind, values)
     }
 
     /// Released versions let each kernel convert its arguments, so such calls still work. Kernels cannot tell the types
-    /// apart that are held as texts.
+    /// apart that are held as texts or bytes.
     fn by_kernel<'f>(&self, all: &'f [Arc<Function>], arguments: &Arguments) -> Option<(Candidate<'f>, Instance)> {
-        let takes_json =
-            |function: &Function| function.parameters.iter().any(|of| of.of == Pattern::Exact(Type::Jsonb));
+        let takes_disguised = |function: &Function| {
+            function
+                .parameters
+                .iter()
+                .any(|of| matches!(of.of, Pattern::Exact(Type::Jsonb | Type::Json | Type::Packed(_))))
+        };
         all.iter().filter(|function| function.result != Pattern::Derived).find_map(|function| {
             let candidate = Candidate::new(function, arguments)?;
             let result = match (&function.implementation, &function.result) {
@@ -148,7 +155,7 @@ impl Binder<'_> {
                 {
                     result.clone()
                 }
-                _ if takes_json(function) || function.returns_set || !arguments.names.is_empty() => return None,
+                _ if takes_disguised(function) || function.returns_set || !arguments.names.is_empty() => return None,
                 _ => self.derived(function, &arguments.values)?,
             };
             let given = arguments.values.iter().map(|value| value.of.clone());
@@ -160,7 +167,12 @@ impl Binder<'_> {
     fn cast_by_call(&mut self, name: &Name, arguments: &Arguments) -> Result<Option<Expr>> {
         let ([value], []) = (arguments.values.as_slice(), arguments.names.as_slice()) else { return Ok(None) };
         let parts = name.schema.iter().chain([&name.name]).map(|part| ast::Ident::new(part.as_str()));
-        let to = self.type_name(&ast::DataType::Custom(parts.collect::<Vec<_>>().into(), Vec::new())).ok();
+        let written = ast::DataType::Custom(parts.collect::<Vec<_>>().into(), Vec::new());
+        if let Some((domain, base)) = self.domain_named(&written) {
+            let value = self.cast(value.clone(), &base)?;
+            return self.constrained(value, domain, base).map(Some);
+        }
+        let to = self.type_name(&written).ok();
         let to = to.filter(|to| {
             !matches!(to.of, Type::Record(_)) && crate::casts::is_allowed(&value.of, &to.of, Context::Explicit)
         });
@@ -190,6 +202,9 @@ impl Binder<'_> {
         }
         placed.sort_by_key(|(place, _)| *place);
         let (places, arguments): (Vec<_>, Vec<_>) = placed.into_iter().unzip();
+        if let Some(oid) = self.domain_of(&function, &arguments) {
+            return Ok(Expr::new(Node::Constant(oid), instance.result));
+        }
         // The length of a char(n) tells how far its value is padded, so it must reach the result.
         let is_padded = |of: &Type| *of.innermost() == Type::Char;
         let typmod =

@@ -114,7 +114,8 @@ impl Binder<'_> {
             && let Ok(other) = common_type(types().filter(|of| !of.is_string()))
             && !matches!(other.category(), Category::Array | Category::Composite)
         {
-            let is_spelled = other == Type::Jsonb || (spells_numbers && other.category() == Category::Number);
+            let is_spelled =
+                matches!(other, Type::Jsonb | Type::Json) || (spells_numbers && other.category() == Category::Number);
             let to = if is_spelled { Type::Text } else { other };
             for value in values.iter_mut() {
                 **value = self.convert(value.clone(), &to, None, Context::Explicit)?;

@@ -136,6 +136,7 @@ impl Binder<'_> {
 
     fn subscript(&mut self, value: Expr, index: &ast::Expr) -> Result<Expr> {
         let index = self.expr(index)?;
+        let value = if value.of == Type::Json { self.implicit(value, &Type::Jsonb)? } else { value };
         let (of, index) = match &value.of {
             Type::Jsonb if index.of.is_integer() => (Type::Jsonb, index),
             Type::Jsonb if is_allowed(&index.of, &Type::Text, Context::Implicit) => {

@@ -100,7 +100,7 @@ impl Binder<'_> {
                 Found::View(view) => self.view(view)?,
                 Found::Table(table) => {
                     let sample = sample.map(|sample| self.sample(sample)).transpose()?;
-                    return Ok((table.columns.clone(), Source::Table { table, is_only, sample }));
+                    return Ok((table.columns.clone(), Source::Table { table: Box::new(table), is_only, sample }));
                 }
             },
         };

@@ -1,6 +1,8 @@
 //! Forms that look like calls but belong to the grammar, such as COALESCE, ROW and SUBSTRING(... FROM ...).
 
 use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::needs_type;
 use meridian_planner_syntax::types::kept_digits;
 use meridian_proto::modifier::Modifier;
 
@@ -44,7 +46,7 @@ impl Binder<'_> {
             "nullif" => self.choice(Choice::NullIf, &plain()?)?,
             "grouping" => self.grouping(&plain()?)?,
             "row" if keyword_of(&call.name).is_some() => self.row_of_arguments(list)?,
-            "current_timestamp" | "localtimestamp" | "localtime" if list.len() == 1 => {
+            "current_timestamp" | "current_time" | "localtimestamp" | "localtime" if list.len() == 1 => {
                 self.rounded_clock(&word, plain()?[0])?
             }
             _ => return Ok(None),
@@ -69,7 +71,7 @@ impl Binder<'_> {
     fn rounded_clock(&mut self, name: &str, digits: &ast::Expr) -> Result<Expr> {
         let count = digits.to_string().parse().map_err(|_| syntax(format!("syntax error at or near \"{digits}\"")))?;
         let clock = self.built_in(name, Vec::new())?;
-        let typmod = Some(Typmod::Time(Modifier::Digits(kept_digits(count))));
+        let typmod = Some(Typmod::Modifier(Modifier::Digits(kept_digits(count))));
         let to = Field { typmod, ..clock.field("") };
         self.cast(clock, &to)
     }
@@ -118,7 +120,16 @@ impl Binder<'_> {
         value: &ast::Expr,
         name: &ast::DataType,
     ) -> Result<Expr> {
-        let to = self.type_name(name)?;
+        match self.domain_named(name) {
+            Some((domain, base)) => {
+                let value = self.cast_to(kind, value, &base)?;
+                self.constrained(value, domain, base)
+            }
+            None => self.cast_to(kind, value, &self.type_name(name)?),
+        }
+    }
+
+    fn cast_to(&mut self, kind: &ast::CastKind, value: &ast::Expr, to: &Field) -> Result<Expr> {
         let value = match (value, &to.of) {
             (ast::Expr::Array(array), Type::Array(element)) => {
                 return self.array(&array.elem, Some(&Field { of: element.as_ref().clone(), ..to.clone() }));
@@ -127,10 +138,16 @@ impl Binder<'_> {
         };
         match (kind, &to.of, &value.of) {
             (_, Type::Record(any), Type::Record(_)) if any.fields.is_empty() => Ok(value),
-            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => {
-                Ok(Expr { typmod: to.typmod, ..Expr::new(Node::TryCast(Box::new(self.known(value)?)), to.of) })
+            // Arrow's cast would take the bytes of a value as they are.
+            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..)
+                if [&to.of, &value.of].iter().any(|of| needs_type(&of.sql_type(None))) =>
+            {
+                Err(SqlError::unsupported(format!("TRY_CAST from {} to {} is not supported", value.of, to.of)))
             }
-            _ => self.cast(value, &to),
+            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => {
+                Ok(Expr { typmod: to.typmod, ..Expr::new(Node::TryCast(Box::new(self.known(value)?)), to.of.clone()) })
+            }
+            _ => self.cast(value, to),
         }
     }
 }

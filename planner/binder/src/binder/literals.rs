@@ -5,8 +5,10 @@ use datafusion::sql::sqlparser::ast::{self, Value};
 use meridian_hyperfunctions::numerics::narrowed;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::without_type;
 use meridian_planner_syntax::types::modifier;
 use meridian_proto::SqlType;
+use meridian_proto::modifier::cut_name;
 use meridian_proto::modifier::{Fields, Modifier};
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, UNDEFINED_PARAMETER};
 use meridian_proto::zone::Zone;
@@ -83,6 +85,9 @@ impl Binder<'_> {
             Parameter::Typed(of) => Expr::new(Node::Parameter(index), of.clone()),
             Parameter::Value(ScalarValue::Utf8(text)) => Expr::new(Node::Literal(text.clone()), Type::Unknown),
             Parameter::Value(ScalarValue::Null) => null(),
+            Parameter::Value(value) if let Some((value, of)) = without_type(value) => {
+                Expr::new(Node::Constant(value), Type::of_sql(&of).0)
+            }
             Parameter::Value(value) => Expr::new(Node::Constant(value.clone()), Type::of_arrow(&value.data_type())),
         })
     }
@@ -92,9 +97,8 @@ impl Binder<'_> {
         let constant = |value: ScalarValue| Ok(Expr::new(Node::Constant(value), to.clone()));
         let Some(text) = text else { return constant(ScalarValue::try_from(&to.arrow(None))?) };
         match to {
-            Type::Text | Type::Varchar | Type::Catalog(CatalogType::Name | CatalogType::NodeTree) => {
-                constant(text.into())
-            }
+            Type::Text | Type::Varchar | Type::Catalog(CatalogType::NodeTree) => constant(text.into()),
+            Type::Catalog(CatalogType::Name) => constant(cut_name(&text).into()),
             // Values of char(n) are held without the spaces at their end.
             Type::Char => constant(text.trim_end_matches(' ').into()),
             Type::Catalog(CatalogType::Char) => constant(text.chars().take(1).collect::<String>().into()),
@@ -112,7 +116,7 @@ impl Binder<'_> {
             }
             _ => {
                 let digits = typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
-                let text = if let Some(Typmod::Time(modifier)) = typmod {
+                let text = if let Some(Typmod::Modifier(modifier)) = typmod {
                     modifier.with_unit(&text)
                 } else {
                     text.as_str().into()
@@ -169,7 +173,7 @@ impl Binder<'_> {
             ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(digits, _), .. }) => literal(digits),
             other => self.expr(other)?,
         };
-        self.cast(value, &Field { typmod: modifier.map(Typmod::Time), ..Field::new("", Type::Interval) })
+        self.cast(value, &Field { typmod: modifier.map(Typmod::Modifier), ..Field::new("", Type::Interval) })
     }
 }
 

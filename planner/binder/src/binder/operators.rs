@@ -34,9 +34,20 @@ impl Binder<'_> {
 
     pub(super) fn operate(&mut self, symbol: &str, left: Expr, right: Expr) -> Result<Expr> {
         match Comparison::parse(symbol) {
+            None if symbol == "||" && (self.merges(&left, &right) || self.merges(&right, &left)) => {
+                let operands = vec![self.implicit(left, &Type::Jsonb)?, self.implicit(right, &Type::Jsonb)?];
+                self.operator(symbol, operands)
+            }
             Some(comparison) if are_rows(&left, &right) => self.compare_rows(comparison, left, right),
             _ => self.operator(symbol, vec![left, right]),
         }
+    }
+
+    /// Whether a json meets a literal object or array. PostgreSQL would concatenate their texts. Released versions
+    /// merged them, and their stored views and routines must keep that meaning.
+    fn merges(&self, json: &Expr, other: &Expr) -> bool {
+        let (Type::Json, Node::Literal(Some(text))) = (&json.of, &other.node) else { return false };
+        text.trim_start().starts_with(['{', '[']) && self.read_literal(Some(text.clone()), &Type::Jsonb, None).is_ok()
     }
 
     pub(super) fn unary(&mut self, op: UnaryOperator, operand: &ast::Expr) -> Result<Expr> {

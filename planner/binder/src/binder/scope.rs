@@ -125,10 +125,10 @@ impl Binder<'_> {
         };
         let mut item = Item::new(Some(name), columns.iter().enumerate().map(shown).collect());
         item.relation = Some(index);
-        if let (None, Source::Table { table: crate::tree::Table { name, .. }, .. } | Source::View { name, .. }) =
-            (alias, &source)
-        {
-            item.schema.clone_from(&name.schema);
+        match (alias, &source) {
+            (None, Source::Table { table, .. }) => item.schema.clone_from(&table.name.schema),
+            (None, Source::View { name, .. }) => item.schema.clone_from(&name.schema),
+            _ => {}
         }
         rename(&mut item, alias)?;
         let named = item.columns.iter().zip(columns).map(|((name, _), field)| Field { name: name.clone(), ..field });

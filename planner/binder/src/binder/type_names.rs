@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType};
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::object_name;
 use meridian_planner_syntax::types::{modifier, sql_type};
 
@@ -22,9 +23,14 @@ impl Binder<'_> {
             let element = self.type_name(element)?;
             return Ok(Field { of: element.of.innermost().clone().array(), ..element });
         }
+        if self.domain_named(name).is_some() {
+            return Err(SqlError::unsupported(format!(
+                "domain {name} is not supported in arrays and in the columns of functions"
+            )));
+        }
         let built_in = sql_type(name).and_then(|of| {
             let (of, typmod) = Type::of_sql(&of);
-            Ok(Field { typmod: modifier(name)?.map(Typmod::Time).or(typmod), ..Field::new("", of) })
+            Ok(Field { typmod: modifier(name)?.map(Typmod::Modifier).or(typmod), ..Field::new("", of) })
         });
         let DataType::Custom(written, arguments) = name else { return built_in };
         let name = object_name(written)?;

@@ -3,6 +3,7 @@
 use meridian_hyperfunctions::quote_identifier;
 
 use super::{Printer, direction, path};
+use crate::registry::Implementation;
 use crate::registry::{Function, Kind};
 use crate::tree::{Aggregate, Call, Expr, FrameBound, FrameUnits, Order, Window};
 
@@ -17,6 +18,9 @@ impl<'a> Printer<'a> {
     pub(super) fn call(&mut self, call: &'a Call) -> String {
         let Function { name, schema, .. } = call.function.as_ref();
         match call.arguments.as_slice() {
+            [only] if matches!(call.function.implementation, Implementation::Domain(_)) => {
+                format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name))
+            }
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only)),
             both if call.function.is_operator() => self.joined(both, &format!(" {name} ")),
             [] if schema.is_none() && BARE.split(' ').any(|word| word == name) => name.to_uppercase(),

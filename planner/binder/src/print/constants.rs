@@ -18,7 +18,8 @@ pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
         // The cast to a typmod has the place of its literal.
         let constant = if let Node::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
         if let Node::Constant(value) = &constant.node
-            && matches!(constant.of.innermost(), Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time)
+            && let of = constant.of.innermost()
+            && (matches!(of, Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time) || of.has_times())
         {
             found.extend(constant.place.or(part.place).zip(text_of(value, constant)));
         }

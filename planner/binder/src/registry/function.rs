@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use datafusion::sql::sqlparser::ast;
 
+use crate::types::DomainType;
 use crate::types::Type;
 
 /// An object of the catalog that the binder only passes on to the planner.
@@ -110,6 +111,8 @@ pub enum Implementation {
     Compare(Comparison),
     Special(Special),
     Routine(Handle),
+    /// The check of a value that is cast to a domain.
+    Domain(Arc<DomainType>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -146,7 +149,7 @@ specials! {
     BitAnd BitOr BitXor ShiftLeft ShiftRight ConcatBytes
     Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
     Padded WithTexts JoinArray Flatten Numbered TypeOf DatePart Extract
-    ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
+    ToJson JsonArray JsonObject JsonRow RecordOfJson RecordsOfJson
     Series GapFill Locf Interpolate
     Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg
     VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
@@ -183,6 +186,7 @@ impl fmt::Debug for Implementation {
             Self::Compare(comparison) => comparison.fmt(f),
             Self::Special(special) => special.fmt(f),
             Self::Routine(_) => f.write_str("routine"),
+            Self::Domain(_) => f.write_str("domain"),
         }
     }
 }

@@ -9,15 +9,17 @@ use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::record_field;
+use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::routines::{literal, qualified};
 use meridian_proto::SqlType;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Type {
     pub sql: SqlType,
-    /// Name of a type whose values are held as texts: an enum, `oid`, `regclass` and the like.
+    /// Name of a type whose values are held as those of `sql`: an enum, a domain, `oid`, `regclass` and the like.
     pub name: Option<Arc<str>>,
 }
 
@@ -42,12 +44,24 @@ impl Type {
         Self { sql: SqlType::Text, name: Some(name.into()) }
     }
 
+    /// An array of an enum type.
+    pub(crate) fn of_labels(of: &EnumType) -> Self {
+        let name = format!("{}[]", qualified(&of.namespace, &of.name));
+        Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()) }
+    }
+
     pub fn of_field(field: &Field, enums: &Enums) -> Result<Self, SqlError> {
         if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
             return Ok(Self::named(of.name()));
         }
-        if let Some(of) = Modifier::of_field(field).and_then(Modifier::enum_oid).and_then(|oid| enums.by_oid(oid)) {
-            return Ok(Self::named(&qualified(&of.namespace, &of.name)));
+        if let Some(oid) = Modifier::of_field(field).and_then(Modifier::enum_oid)
+            && let Some(of) = enums.by_oid(oid & !ARRAY_OID_BIT)
+        {
+            return Ok(if oid == of.oid {
+                Self::named(&qualified(&of.namespace, &of.name))
+            } else {
+                Self::of_labels(of)
+            });
         }
         let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
         SqlType::of_field(field).map(Self::from).ok_or_else(unknown)

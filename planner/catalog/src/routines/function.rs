@@ -178,8 +178,11 @@ pub(crate) fn kernel_of(
 
 fn bound_type(of: &Type, enums: &Enums) -> types::Type {
     let named = of.name.as_deref().and_then(|name| {
-        let as_enum = || enums.0.iter().find(|of| qualified(&of.namespace, &of.name) == name).cloned();
-        CatalogType::parse(name).map(types::Type::of_catalog).or_else(|| as_enum().map(types::Type::Enum))
+        let as_enum = |name: &str| {
+            enums.0.iter().find(|of| qualified(&of.namespace, &of.name) == name).cloned().map(types::Type::Enum)
+        };
+        let as_enums = || as_enum(name.strip_suffix("[]")?).map(types::Type::array);
+        CatalogType::parse(name).map(types::Type::of_catalog).or_else(|| as_enum(name)).or_else(as_enums)
     });
     named.unwrap_or_else(|| types::Type::of_sql(&of.sql).0)
 }
@@ -187,7 +190,7 @@ fn bound_type(of: &Type, enums: &Enums) -> types::Type {
 /// A routine holds an array of OIDs as one text, and returns that text.
 fn result_type(of: &Type, enums: &Enums) -> types::Type {
     match bound_type(of, enums) {
-        types::Type::Array(_) if of.name.is_some() => types::Type::Text,
+        types::Type::Array(_) if of.is_text() => types::Type::Text,
         other => other,
     }
 }

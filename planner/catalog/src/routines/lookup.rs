@@ -13,8 +13,10 @@ use meridian_planner_syntax::routines::calls::CallName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::routines::routine::{Routine, RoutineName};
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::types::modifier;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
@@ -63,7 +65,11 @@ impl StatementCatalog {
         if let Some(types) = &named.types {
             let types = types.iter().map(|name| self.stored_type_name(name)).collect::<Result<Vec<_>, _>>()?;
             shown = format!("{}({})", quote_identifier(&named.name.name), types.join(","));
-            found.retain(|object| object.name == shown);
+            // Released versions stored json as jsonb.
+            let older = types.iter().map(|of| if of == "json" { "jsonb" } else { of }).collect::<Vec<_>>();
+            let older = format!("{}({})", quote_identifier(&named.name.name), older.join(","));
+            let wanted = if found.iter().any(|object| object.name == shown) { &shown } else { &older };
+            found.retain(|object| object.name == *wanted);
         }
         match found.as_slice() {
             [] => Err(SqlError::new(UNDEFINED_FUNCTION, format!("{word} {shown} does not exist"))),
@@ -192,7 +198,6 @@ impl StatementCatalog {
             "trigger" => return Ok(Declared::Trigger),
             "record" => return Ok(Declared::Record),
             "name" => SqlType::Text,
-            "json" => SqlType::Jsonb,
             "name[]" | "regclass[]" => SqlType::Array(Box::new(SqlType::Text)),
             name @ ("anyelement" | "anyarray" | "anynonarray" | "anyenum" | "anycompatible" | "anycompatiblearray"
             | "refcursor" | "event_trigger" | "internal" | "cstring") => {
@@ -205,6 +210,9 @@ impl StatementCatalog {
 
     fn declared_by_name(&self, text: &str) -> Result<Declared, SqlError> {
         let built_in = match parse_expression(&format!("CAST(NULL AS {text})")) {
+            Ok(ast::Expr::Cast { data_type, .. }) if let Some(Modifier::Numeric { .. }) = modifier(&data_type)? => {
+                Ok(Type { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
+            }
             Ok(ast::Expr::Cast { data_type, .. }) => match CatalogType::of_cast(&data_type) {
                 Some(of) => Ok(Type::named(of.name())),
                 None => sql_type(&data_type).map(Type::from),
@@ -212,7 +220,18 @@ impl StatementCatalog {
             _ => Err(unknown_type(text)),
         };
         built_in.map(Declared::Value).or_else(|error| {
+            let element = text.strip_suffix("[]").and_then(|element| Name::parse(element).ok());
+            if let Some(of) = element.and_then(|name| self.enums().by_name(&name).cloned()) {
+                return Ok(Declared::Value(Type::of_labels(&of)));
+            }
             let Ok(name) = Name::parse(text) else { return Err(error) };
+            if let Some(of) = self.domains().by_name(&name) {
+                if of.value.modifier.and_then(Modifier::enum_oid).is_some() {
+                    return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
+                }
+                let name = Some(qualified(&of.namespace, &of.name).into());
+                return Ok(Declared::Value(Type { sql: of.value.sql_type.clone(), name }));
+            }
             match self.enums().by_name(&name) {
                 Some(of) => Ok(Declared::Value(Type::named(&qualified(&of.namespace, &of.name)))),
                 None => self.fields_of_relation(&name).map(Declared::Row).map_err(|_| error),
@@ -235,6 +254,7 @@ impl StatementCatalog {
     pub fn stored_type_name(&self, text: &str) -> Result<String, SqlError> {
         Ok(match self.declared(text)? {
             Declared::Value(of) => match of.sql {
+                _ if of.name.as_ref().is_some_and(|name| name.contains('.')) => of.shown(),
                 SqlType::Numeric(_) => "numeric".to_owned(),
                 SqlType::Varchar(_) | SqlType::Char(_) => "character varying".to_owned(),
                 _ => of.shown(),

@@ -8,9 +8,10 @@ use super::code::PG_PROC;
 use super::constants::{
     EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CLASS, PG_EXTENSION, PG_NAMESPACE,
 };
+use super::domains;
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
-use super::types::type_row;
+use super::types::is_array;
 use super::values::Named;
 use super::{comments, constraints, enums, roles, sequences};
 use crate::actor::access_list;
@@ -46,9 +47,14 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_database" => vec![database(catalog)],
         "pg_extension" => vec![extension()],
         "pg_description" => std::iter::once(comment()).chain(comments::rows(catalog)).collect(),
-        "pg_type" => enums::types(catalog),
+        "pg_type" => [enums::types(catalog), domains::types(catalog)].concat(),
+        "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
-        "pg_depend" => members(catalog).into_iter().chain(sequences::owners(catalog)).collect(),
+        "pg_depend" => members(catalog)
+            .into_iter()
+            .chain(sequences::owners(catalog))
+            .chain(domains::dependencies(catalog))
+            .collect(),
         _ => {
             return constraints::rows(catalog, relation)
                 .or_else(|| sequences::rows(catalog, relation))
@@ -101,35 +107,26 @@ fn attribute(relation: u32, column: &ColumnRow) -> Named {
     let mut row = vec![
         ("attrelid", relation.into()),
         ("attname", column.name.as_str().into()),
-        ("atttypid", column.type_oid.into()),
+        ("atttypid", column.domain.unwrap_or(column.type_oid).into()),
         ("attstattarget", (-1).into()),
         ("attnum", column.number.into()),
         ("attcacheoff", (-1).into()),
-        ("atttypmod", column.typmod.into()),
+        ("atttypmod", column.domain.map_or(column.typmod, |_| -1).into()),
         ("attnotnull", column.not_null.into()),
         ("atthasdef", column.default.is_some().into()),
         ("attislocal", true.into()),
         ("attidentity", identity.into()),
         ("attgenerated", if matches!(column.generated, Some(GeneratedKind::Stored(_))) { "s" } else { "" }.into()),
     ];
-    if let Some(of_type) = type_row(column.type_oid) {
-        row.extend([
-            ("attlen", of_type.length.into()),
-            ("attndims", i32::from(of_type.is_array()).into()),
-            ("attbyval", of_type.by_value.into()),
-            ("attalign", of_type.align.into()),
-            ("attstorage", of_type.storage.into()),
-            ("attcollation", of_type.collation.into()),
-        ]);
-    } else {
-        // An enum type.
-        row.extend([
-            ("attlen", 4.into()),
-            ("attbyval", true.into()),
-            ("attalign", "i".into()),
-            ("attstorage", "p".into()),
-        ]);
-    }
+    let (length, by_value, align, storage, collation) = enums::layout(column.type_oid);
+    row.extend([
+        ("attlen", length.into()),
+        ("attndims", i32::from(is_array(column.type_oid) && column.domain.is_none()).into()),
+        ("attbyval", by_value.into()),
+        ("attalign", align.into()),
+        ("attstorage", storage.into()),
+        ("attcollation", collation.into()),
+    ]);
     row
 }
 

@@ -61,7 +61,7 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
     }
     classes.extend(catalog.objects().iter().map(|object| match object.kind {
         ObjectKind::Schema => (object.oid, PG_NAMESPACE),
-        ObjectKind::Enum(_) => (object.oid, PG_TYPE),
+        ObjectKind::Enum(_) | ObjectKind::Domain(_) => (object.oid, PG_TYPE),
         ObjectKind::Routine(_) => (object.oid, PG_PROC),
         ObjectKind::Trigger(_) => (object.oid, PG_TRIGGER),
         ObjectKind::Sequence(_) | ObjectKind::View(_) => (object.oid, PG_CLASS),

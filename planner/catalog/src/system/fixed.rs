@@ -54,6 +54,10 @@ pub(super) struct TypeRow {
     pub align: &'static str,
     pub storage: &'static str,
     pub collation: u32,
+    pub category: &'static str,
+    /// OIDs of the functions that write the text and the binary form.
+    pub output: u32,
+    pub send: u32,
 }
 
 impl TypeRow {
@@ -76,6 +80,9 @@ pub(super) fn types() -> &'static [TypeRow] {
             align: text(row, "typalign"),
             storage: text(row, "typstorage"),
             collation: number(row, "typcollation"),
+            category: text(row, "typcategory"),
+            output: number(row, "typoutput"),
+            send: number(row, "typsend"),
         };
         ROWS.get("pg_type").map_or_else(Vec::new, |rows| rows.iter().map(of).collect())
     });

@@ -76,7 +76,12 @@ static FUNCTIONS: &[Function] = &[
     strict("pg_get_expr", &[Text, Number, Flag], 2, GivesText, |_, arguments| Ok(arguments.text(0).into())),
     strict("pg_get_constraintdef", &[Number, Flag], 1, GivesText, |context, arguments| {
         let oid = arguments.oid(0);
-        Ok(oid.and_then(|oid| constraints::definition(&context.objects.catalog, oid)).into())
+        Ok(oid
+            .and_then(|oid| {
+                constraints::definition(&context.objects.catalog, oid)
+                    .or_else(|| super::domains::definition(&context.objects.catalog, oid))
+            })
+            .into())
     }),
     strict("pg_get_indexdef", &[Number, Number, Flag], 1, GivesText, |context, arguments| {
         let column = arguments.number(1).and_then(|column| usize::try_from(column).ok()).unwrap_or(0);

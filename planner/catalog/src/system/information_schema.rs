@@ -1,10 +1,18 @@
 //! Rows of the SQL standard's `information_schema`, with PostgreSQL's columns and words
 //! (<https://www.postgresql.org/docs/15/information-schema.html>).
 
-use meridian_proto::constraint::GeneratedKind;
+use std::sync::Arc;
 
+use meridian_planner_binder::types::{DomainType, Enums};
+use meridian_planner_logical::relations::Relations;
+use meridian_proto::constraint::Constraint;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
+use meridian_proto::object::Object;
+
+use super::domains;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
-use super::types::{numeric_limits, type_name, type_row};
+use super::types::{type_name, type_row};
 use super::values::{Named, yes_or_no};
 use super::views::view_query;
 use super::{constraints, roles, sequences};
@@ -34,6 +42,41 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
         "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(catalog, &relation)).collect(),
+        "domains" => {
+            let (enums, all_domains) = (catalog.enums(), catalog.domains());
+            domains::each(catalog, |object, domain, _| {
+                let default = [("domain_default", domain.value.default.clone().into()), ("dtd_identifier", "1".into())];
+                let of_type = described(
+                    database,
+                    &ColumnRow::of_value(&domain.value, None),
+                    &enums,
+                    domain.value.domain_oid().and_then(|oid| all_domains.by_oid(oid)),
+                );
+                vec![[domain_named(database, &object.namespace, &object.name), of_type, default.into()].concat()]
+            })
+        }
+        "domain_constraints" => domains::each(catalog, |object, domain, _| {
+            let row = |check: &Constraint| {
+                let mut row = domain_named(database, &object.namespace, &object.name);
+                row.extend(constraint_named(database, object, check));
+                row.extend([("is_deferrable", "NO".into()), ("initially_deferred", "NO".into())]);
+                row
+            };
+            domain.checks.iter().map(row).collect()
+        }),
+        "check_constraints" => {
+            let of_domains = domains::each(catalog, |object, domain, _| {
+                let row = |check| {
+                    [
+                        constraint_named(database, object, check),
+                        vec![("check_clause", domains::condition(check).into())],
+                    ]
+                    .concat()
+                };
+                domain.checks.iter().map(row).collect()
+            });
+            [constraints::information(catalog, view)?, of_domains].concat()
+        }
         "sequences" => sequences::information(catalog),
         "table_privileges" | "role_table_grants" => {
             relations().flat_map(|relation| table_privileges(catalog, &relation)).collect()
@@ -123,9 +166,10 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
 }
 
 fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
-    let (database, enums) = (catalog.database.as_str(), meridian_planner_logical::relations::Relations::enums(catalog));
+    let (database, enums) = (catalog.database.as_str(), catalog.enums());
+    let domains = catalog.domains();
     let row = |column: &ColumnRow| {
-        let own_type = enums.by_oid(column.type_oid);
+        let domain = column.domain.and_then(|oid| domains.by_oid(oid));
         let identity = match column.generated {
             Some(GeneratedKind::Identity { is_always }) => Some(if is_always { "ALWAYS" } else { "BY DEFAULT" }),
             _ => None,
@@ -136,15 +180,7 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
             ("column_name", column.name.as_str().into()),
             ("ordinal_position", column.number.into()),
             ("column_default", column.default.clone().filter(|_| stored.is_none()).into()),
-            ("is_nullable", yes_or_no(!column.not_null).into()),
-            ("data_type", own_type.map_or_else(|| data_type(column), |_| "USER-DEFINED".to_owned()).into()),
-            ("character_maximum_length", length(column).into()),
-            ("character_octet_length", octets(column).into()),
-            ("datetime_precision", second_digits(column).into()),
-            ("interval_type", interval_fields(column).into()),
-            ("udt_catalog", database.into()),
-            ("udt_schema", own_type.map_or("pg_catalog", |of| of.namespace.as_str()).into()),
-            ("udt_name", own_type.map_or(short_name(column), |of| of.name.as_str()).into()),
+            ("is_nullable", yes_or_no(!column.not_null && !domain.is_some_and(|of| of.not_null)).into()),
             ("dtd_identifier", column.number.to_string().into()),
             ("is_self_referencing", "NO".into()),
             ("is_identity", yes_or_no(identity.is_some()).into()),
@@ -154,15 +190,55 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
             ("generation_expression", stored.into()),
             ("is_updatable", yes_or_no(relation.is_table()).into()),
         ]);
-        let (precision, radix, scale) = numeric(column);
-        row.extend([
-            ("numeric_precision", precision.into()),
-            ("numeric_precision_radix", radix.into()),
-            ("numeric_scale", scale.into()),
-        ]);
+        let below = domain.and_then(|of| domains.by_oid(of.value.domain_oid()?));
+        row.extend(described(database, column, &enums, below));
+        row.extend(domain.into_iter().flat_map(|of| domain_named(database, &of.namespace, &of.name)));
         row
     };
     relation.columns.iter().map(row).collect()
+}
+
+/// The facts about the type of a column or a domain. A domain over another one, `below`, is described by that.
+fn described(database: &str, column: &ColumnRow, enums: &Enums, below: Option<&Arc<DomainType>>) -> Named {
+    let named = |data_type: String, schema: &str, name: String| -> Named {
+        vec![
+            ("data_type", data_type.into()),
+            ("udt_catalog", database.into()),
+            ("udt_schema", schema.into()),
+            ("udt_name", name.into()),
+        ]
+    };
+    if let Some(below) = below {
+        return named("USER-DEFINED".to_owned(), &below.namespace, below.name.clone());
+    }
+    let (data_type, schema, name) = match enums.by_oid(column.type_oid & !ARRAY_OID_BIT) {
+        Some(of) if of.oid == column.type_oid => ("USER-DEFINED".to_owned(), of.namespace.as_str(), of.name.clone()),
+        Some(of) => ("ARRAY".to_owned(), of.namespace.as_str(), format!("_{}", of.name)),
+        None => (data_type(column), "pg_catalog", short_name(column).to_owned()),
+    };
+    let (precision, radix, scale) = numeric(column);
+    let limits = vec![
+        ("character_maximum_length", length(column).into()),
+        ("character_octet_length", octets(column).into()),
+        ("datetime_precision", second_digits(column).into()),
+        ("interval_type", interval_fields(column).into()),
+        ("numeric_precision", precision.into()),
+        ("numeric_precision_radix", radix.into()),
+        ("numeric_scale", scale.into()),
+    ];
+    [named(data_type, schema, name), limits].concat()
+}
+
+fn domain_named(database: &str, schema: &str, name: &str) -> Named {
+    vec![("domain_catalog", database.into()), ("domain_schema", schema.into()), ("domain_name", name.into())]
+}
+
+fn constraint_named(database: &str, domain: &Object, check: &Constraint) -> Named {
+    vec![
+        ("constraint_catalog", database.into()),
+        ("constraint_schema", domain.namespace.as_str().into()),
+        ("constraint_name", check.name.as_str().into()),
+    ]
 }
 
 /// The type's name without length or precision.
@@ -211,8 +287,8 @@ fn second_digits(column: &ColumnRow) -> Option<i32> {
     let limited = |digits: i32| Some(if digits == ALL_DIGITS { SECOND_DIGITS } else { digits });
     match short_name(column) {
         "date" => Some(0),
-        "time" | "timestamp" | "timestamptz" | "interval" if column.typmod < 0 => Some(SECOND_DIGITS),
-        "time" | "timestamp" | "timestamptz" => Some(column.typmod),
+        "time" | "timetz" | "timestamp" | "timestamptz" | "interval" if column.typmod < 0 => Some(SECOND_DIGITS),
+        "time" | "timetz" | "timestamp" | "timestamptz" => Some(column.typmod),
         "interval" => limited(column.typmod & ALL_DIGITS),
         _ => None,
     }
@@ -241,6 +317,7 @@ mod tests {
             not_null: false,
             default: None,
             generated: None,
+            domain: None,
         }
     }
 

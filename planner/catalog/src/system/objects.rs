@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::types::Domains;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::RoleId;
@@ -87,6 +88,10 @@ impl StatementObjects {
 }
 
 impl Objects for StatementObjects {
+    fn domains(&self) -> Domains {
+        self.catalog.domains()
+    }
+
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
         let name = name.trim();
         if name == "-" {

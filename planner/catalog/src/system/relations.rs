@@ -6,6 +6,7 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
@@ -76,6 +77,8 @@ pub(super) struct ColumnRow {
     pub type_oid: u32,
     /// PostgreSQL's type modifier, -1 for none.
     pub typmod: i32,
+    /// OID of the column's domain. The type and its modifier are then those of the base type.
+    pub domain: Option<u32>,
     pub not_null: bool,
     /// Its DEFAULT, or what a generated column is made of.
     pub default: Option<String>,
@@ -248,6 +251,7 @@ impl RelationRow {
             name: column.name.to_owned(),
             type_oid: column.column_type.oid(),
             typmod: -1,
+            domain: None,
             // PostgreSQL marks no column of a view as NOT NULL.
             not_null: column.not_null && !definition.is_view,
             default: None,
@@ -268,13 +272,26 @@ fn shown_default(text: &str) -> String {
     }
 }
 
+/// OID and modifier of a column's type, or of the base type of its domain.
+pub(super) fn type_of(column: &Column) -> (u32, i32) {
+    match column.base_modifier() {
+        Some(Modifier::Enum(oid)) => (oid, -1),
+        Some(Modifier::Name) if column.sql_type == SqlType::Text => (CatalogType::Name.oid(), -1),
+        Some(Modifier::Name) => (CatalogType::NameArray.oid(), -1),
+        other => (column.sql_type.oid(), other.map_or_else(|| column.sql_type.typmod(), Modifier::typmod)),
+    }
+}
+
 fn numbered(columns: impl Iterator<Item = ColumnRow>) -> Vec<ColumnRow> {
     (1..).zip(columns).map(|(number, column)| ColumnRow { number, ..column }).collect()
 }
 
 impl ColumnRow {
     fn of_column(table: &Table, column: &Column) -> Self {
-        let generated = table.generated(column.id).cloned();
+        Self::of_value(column, table.generated(column.id).cloned())
+    }
+
+    pub(super) fn of_value(column: &Column, generated: Option<GeneratedKind>) -> Self {
         // An identity column has its sequence instead of a DEFAULT.
         let default = match &generated {
             Some(GeneratedKind::Identity { .. }) => None,
@@ -284,11 +301,9 @@ impl ColumnRow {
         Self {
             number: 0,
             name: column.name.clone(),
-            type_oid: column.modifier.and_then(Modifier::enum_oid).unwrap_or_else(|| column.sql_type.oid()),
-            typmod: column
-                .modifier
-                .filter(|of| of.enum_oid().is_none())
-                .map_or_else(|| column.sql_type.typmod(), Modifier::typmod),
+            type_oid: type_of(column).0,
+            typmod: type_of(column).1,
+            domain: column.domain_oid(),
             not_null: column.not_null,
             default,
             generated,
@@ -301,6 +316,7 @@ impl ColumnRow {
             name: name.clone(),
             type_oid: sql_type.oid(),
             typmod: sql_type.typmod(),
+            domain: None,
             not_null: false,
             default: None,
             generated: None,
@@ -315,6 +331,7 @@ impl ColumnRow {
             name: field.name().clone(),
             type_oid: sql_type.oid(),
             typmod: sql_type.typmod(),
+            domain: None,
             not_null: false,
             default: None,
             generated: None,

@@ -7,13 +7,21 @@ use meridian_planner_base::missing::unknown_type;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::SqlType;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::numeric_limits;
+use meridian_proto::packed::Packed;
 
 use super::fixed::{TypeRow, types};
 
 /// The row of a type in `pg_type`.
 pub(super) fn type_row(oid: u32) -> Option<&'static TypeRow> {
     types().binary_search_by_key(&oid, |row| row.oid).ok().and_then(|index| types().get(index))
+}
+
+/// Whether a built-in type or an enum type is an array.
+pub(super) fn is_array(oid: u32) -> bool {
+    type_row(oid).map_or(oid & ARRAY_OID_BIT != 0, TypeRow::is_array)
 }
 
 /// The name that `format_type` returns. It includes the length or precision in `typmod`, if that is given. `None` if
@@ -32,7 +40,10 @@ pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
         "int8" => SqlType::Int8,
         "float4" => SqlType::Float4,
         "float8" => SqlType::Float8,
-        "numeric" => SqlType::Numeric(limits.map(numeric_limits)),
+        "numeric" => {
+            let digits = limits.map(numeric_limits).map(|(precision, scale)| format!("({precision},{scale})"));
+            return Some(format!("numeric{}", digits.unwrap_or_default()));
+        }
         "varchar" => SqlType::Varchar(length),
         "bpchar" => match length {
             Some(length) => SqlType::Char(length),
@@ -41,6 +52,7 @@ pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
             None => return Some("character".to_owned()),
         },
         "time" => SqlType::Time,
+        "timetz" => SqlType::Packed(Packed::Timetz),
         "timestamp" => SqlType::Timestamp,
         "timestamptz" => SqlType::Timestamptz,
         "interval" => SqlType::Interval,
@@ -53,12 +65,6 @@ pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
 
 /// Number that PostgreSQL adds to a length in a type modifier.
 const LENGTH_HEADER: i32 = 4;
-
-/// Precision and scale in the type modifier of a numeric.
-pub(super) fn numeric_limits(typmod: i32) -> (u8, i8) {
-    let packed = typmod - LENGTH_HEADER;
-    ((packed >> 16) as u8, (packed & 0xff) as i8)
-}
 
 /// The OID of a type by any of its names.
 ///

@@ -14,6 +14,8 @@ use datafusion::logical_expr::{
 use meridian_hyperfunctions::properties::Properties;
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_planner_base::errors::external;
+use meridian_planner_base::typed_values::{needs_type, without_type};
+use meridian_planner_binder::types::Type;
 use meridian_proto::SqlType;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,12 +73,15 @@ pub fn constant(text: &str, sql_type: &SqlType, format: &Format) -> Result<Scala
     ScalarValue::try_from_array(&array, 0)
 }
 
-/// Casts a value. Numerics are cast by their digits, which Arrow does not support; all other types by Arrow.
+/// Casts a value. Numerics and the types that Arrow cannot tell are cast by their texts, all others by Arrow.
 pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<ScalarValue> {
-    let given = SqlType::of_arrow(&value.data_type());
-    let Some(given) =
-        given.filter(|given| matches!((given, wanted), (SqlType::Numeric(_), _) | (_, SqlType::Numeric(_))))
-    else {
+    let (value, given) = match without_type(value) {
+        Some((value, given)) if given == *wanted => return Ok(value),
+        Some((value, given)) => (value, Some(given)),
+        None => (value.clone(), SqlType::of_arrow(&value.data_type())),
+    };
+    let needs_text = |of: &SqlType| matches!(of, SqlType::Numeric(_)) || needs_type(of);
+    let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted)) else {
         return value.cast_to(&wanted.arrow());
     };
     match meridian_pgtypes::to_text(&given, &value.to_array()?, 0, format) {
@@ -172,6 +177,6 @@ fn is_time(sql_type: &SqlType) -> bool {
     match sql_type {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date | SqlType::Time => true,
         SqlType::Array(element) => is_time(element),
-        _ => false,
+        other => Type::of_sql(other).0.has_times(),
     }
 }

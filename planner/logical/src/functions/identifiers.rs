@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_planner_binder::types::Domains;
 
 /// Looks up catalog objects for a statement.
 pub trait Objects: fmt::Debug + Send + Sync {
@@ -23,6 +24,11 @@ pub trait Objects: fmt::Debug + Send + Sync {
 
     /// The object's name as its type shows it; `None` if there is no such object.
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError>;
+
+    /// A plan that is to be cached knows no domains, since their constraints may change.
+    fn domains(&self) -> Domains {
+        Domains::default()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

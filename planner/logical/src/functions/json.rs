@@ -1,4 +1,4 @@
-//! `to_jsonb`: converts any value to a jsonb. Numbers, booleans and arrays become their JSON counterparts. Times are
+//! Converts any value to a jsonb or a json. Numbers, booleans and arrays become their JSON counterparts. Times are
 //! written as in XML Schema. All other values become strings of their usual text.
 
 use std::hash::{Hash, Hasher};
@@ -17,22 +17,23 @@ use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
 
-/// `to_jsonb(value)` for a value of `sql_type`.
-pub(crate) fn to_json(value: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
+/// A value of `sql_type` as a `result`, which is jsonb or json.
+pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &Arc<Format>) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::from(ToJson { sql_type, format: Arc::clone(format), signature }).call(vec![value])
+    ScalarUDF::from(ToJson { sql_type, result, format: Arc::clone(format), signature }).call(vec![value])
 }
 
 #[derive(Debug)]
 pub(crate) struct ToJson {
     sql_type: SqlType,
+    result: SqlType,
     format: Arc<Format>,
     signature: Signature,
 }
 
 impl PartialEq for ToJson {
     fn eq(&self, other: &Self) -> bool {
-        self.sql_type == other.sql_type && self.format == other.format
+        self.sql_type == other.sql_type && self.result == other.result && self.format == other.format
     }
 }
 
@@ -68,7 +69,7 @@ impl ScalarUDFImpl for ToJson {
     }
 
     fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(Arc::new(SqlType::Jsonb.field(self.name(), true)))
+        Ok(Arc::new(self.result.field(self.name(), true)))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -76,7 +77,7 @@ impl ScalarUDFImpl for ToJson {
         let whole = matches!(argument, ColumnarValue::Scalar(_));
         let array = argument.to_array(if whole { 1 } else { args.number_rows })?;
         let values = Values::new(&self.sql_type, &array, &self.format);
-        let mut builder = ColumnBuilder::new(&SqlType::Jsonb, array.len());
+        let mut builder = ColumnBuilder::new(&self.result, array.len());
         let mut text = String::new();
         for row in 0..array.len() {
             if array.is_null(row) {
@@ -85,7 +86,7 @@ impl ScalarUDFImpl for ToJson {
             }
             text.clear();
             values.write(row, &mut text);
-            // `push_text` normalizes the JSON, since a float may have an exponent.
+            // `push_text` normalizes a jsonb, since a float may have an exponent.
             builder.push_text(text.as_bytes(), &self.format).map_err(external)?;
         }
         let result = builder.finish();
@@ -98,7 +99,7 @@ impl ScalarUDFImpl for ToJson {
 
 /// An array whose values are written as JSON.
 enum Values {
-    /// Finite numbers, and jsonb.
+    /// Finite numbers, and JSON.
     Plain(Encoder),
     Booleans(Encoder),
     Strings(Encoder),
@@ -114,7 +115,7 @@ impl Values {
         }
         let encoder = Encoder::new(sql_type, array, format);
         match sql_type {
-            Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_) | Jsonb => Self::Plain(encoder),
+            Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_) | Jsonb | SqlType::Json => Self::Plain(encoder),
             Bool => Self::Booleans(encoder),
             Timestamp | Timestamptz => Self::Times(encoder),
             _ => Self::Strings(encoder),

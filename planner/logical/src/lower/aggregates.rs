@@ -14,6 +14,7 @@ use meridian_planner_binder::types::Type;
 use super::calls::pair;
 use super::keys::{Use, label, rank};
 use super::value::Typed;
+use super::verbatim::AGGREGATED;
 use super::{Lowering, Result, Value, lost};
 
 /// The calls of one aggregate or window operator.
@@ -123,6 +124,18 @@ impl Lowering<'_> {
                 Ok(label(self.emit(sink, name, vec![rank(values.remove(0), of)], &clauses)?, of))
             }
             Special::ArrayAgg => self.gather(sink, values.remove(0), clauses),
+            Special::JsonAgg if aggregate.result == Type::Json => {
+                let array = self.gather(sink, values.remove(0), clauses)?;
+                self.verbatim_list(array, (&arguments[0]).into())
+            }
+            Special::JsonObjectAgg if aggregate.result == Type::Json => {
+                let [key, value] = pair(values)?;
+                let key = self.verbatim_key(key, (&arguments[0]).into())?;
+                let value = self.verbatim(value, (&arguments[1]).into(), None)?;
+                let clauses = Clauses { is_distinct: false, ..clauses };
+                let lists = [self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
+                self.object_of_lists(lists, AGGREGATED)
+            }
             Special::JsonAgg => {
                 let array = self.gather(sink, values.remove(0), clauses)?;
                 self.json_of(array, Typed { of: &of.clone().array(), typmod: arguments[0].typmod })

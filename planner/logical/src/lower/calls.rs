@@ -15,6 +15,7 @@ use super::keys::operator_of;
 use super::numbers::merged;
 use super::texts::padded;
 use super::value::Typed;
+use super::verbatim::{BUILT, COMPACT};
 use super::{Frame, Lowering, Result, Value, lost};
 
 /// The OIDs of the types `record`, `record[]` and `unknown`.
@@ -82,6 +83,7 @@ impl Lowering<'_> {
             }
             Implementation::Special(special) => self.special(*special, call, values, result)?,
             Implementation::Routine(routine) => self.routine(routine, call, values, &whole)?,
+            Implementation::Domain(domain) => self.constrained(values.remove(0), domain, call)?,
             Implementation::Query(_) => return Err(lost("a query")),
         };
         Ok(vec![self.conform(value, &whole)?])
@@ -169,6 +171,10 @@ impl Lowering<'_> {
                 let [unit, time] = pair(values)?;
                 self.part_of_time(self.folded(unit), time, typed(1).of, special == Special::Extract)
             }
+            Special::ToJson if *result == Type::Json => self.verbatim(values.remove(0), typed(0), values.pop()),
+            Special::JsonArray if *result == Type::Json => self.verbatim_array(values, &call.arguments),
+            Special::JsonObject if *result == Type::Json => self.verbatim_object(values, &call.arguments, BUILT),
+            Special::JsonRow => self.verbatim_object(values, &call.arguments, COMPACT),
             Special::ToJson => self.json_of(values.remove(0), typed(0)),
             Special::JsonArray | Special::JsonObject => {
                 self.build_json(values, &call.arguments, special == Special::JsonObject)
@@ -179,7 +185,7 @@ impl Lowering<'_> {
             }
             Special::RecordsOfJson => {
                 let json = values.split_off(values.len() - 1);
-                let objects = self.kernel("json_elements", json)?;
+                let objects = self.kernel("verbatim_elements", json)?;
                 self.each(objects, |lowering, object| lowering.record_of_json(object, values.first(), result))
             }
             Special::Series => self.series(values, result),
@@ -293,16 +299,13 @@ fn held_by_routines(of: &Type) -> Type {
 }
 
 fn oid_of(of: &Type) -> u32 {
-    /// The OID of `name[]`.
-    const NAMES: u32 = 1003;
     match (of, of.catalog_type()) {
         (_, Some(of)) => of.oid(),
         (Type::Unknown, _) => UNKNOWN,
-        (Type::Enum(of), _) => of.oid,
+        _ if let Some(oid) = of.enum_oid() => oid,
         (Type::Record(_), _) => RECORD,
         (Type::Char, _) => meridian_proto::SqlType::Char(1).oid(),
         (array, _) if matches!(array.innermost(), Type::Record(_)) => RECORDS,
-        (array, _) if *array.innermost() == meridian_planner_binder::types::NAME => NAMES,
         (array, _) if array.element().is_some() => array.innermost().clone().array().sql_type(None).oid(),
         (other, _) => other.sql_type(None).oid(),
     }

@@ -5,6 +5,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::Operator;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::types::{Category, Type, Typmod};
+use meridian_proto::packed::Packed;
 use meridian_proto::types::UTC;
 
 use super::texts::limited;
@@ -22,19 +23,38 @@ impl Lowering<'_> {
             return Ok(value);
         }
         let converted = match (from.of, to.of) {
-            (from, _) if is_number(from) && is_number(to.of) => return self.cast_number(value, to),
+            (from, _) if is_number(from) && is_number(to.of) && !matches!(to.typmod, Some(Typmod::Modifier(_))) => {
+                return self.cast_number(value, to);
+            }
+            (from, Numeric) if is_number(from) => {
+                let number = self.cast_number(value, Typed::plain(&Numeric))?;
+                self.represent(number, &UNLIMITED)?
+            }
             (Record(from), Record(to)) => return self.cast_record(value, from, to),
             _ if from.element().is_some() && to.element().is_some() => return self.cast_array(value, from, to),
             (same, other) if same == other => value,
             // A char(n) loses its padding. A boolean is spelled out, unlike in its text form.
             (Bool | Char, other) if other.is_string() => return self.input(value.arrow_cast(&DataType::Utf8), to),
+            // An inet shows its mask here, unlike in its text form.
+            (Type::Packed(Packed::Inet), Type::Text | Type::Varchar | Char) => {
+                let text = self.kernel("inet_text", vec![value])?;
+                return self.input(text, to);
+            }
             (_, other) if other.is_string() => {
                 let text = self.output(value, from)?;
                 return self.input(text, to);
             }
-            (Jsonb, number) if is_number(number) => {
+            (Type::Packed(Packed::Inet), Type::Packed(Packed::Cidr)) => self.kernel("inet_network", vec![value])?,
+            (Type::Packed(Packed::Timetz), Time) => self.kernel("timetz_local", vec![value])?,
+            (Timestamptz, Type::Packed(Packed::Timetz)) => {
+                self.kernel("timetz_at", vec![value, Value::constant(self.zone())])?
+            }
+            (Time, Type::Packed(Packed::Timetz)) => {
+                return self.output(value, from).and_then(|text| self.input(text, to));
+            }
+            (Jsonb | Type::Json, number) if is_number(number) => {
                 let number = self.input(value, Typed::plain(&Numeric))?;
-                return self.cast_number(number, to);
+                return self.cast(number, Typed::plain(&Numeric), to);
             }
             (other, _) if *other == Unknown || value.data_type == DataType::Utf8 => return self.input(value, to),
             (_, Jsonb) => return self.cast(value, from, Typed::TEXT).and_then(|text| self.input(text, to)),

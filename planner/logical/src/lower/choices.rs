@@ -36,7 +36,8 @@ impl Lowering<'_> {
         }
         let mut values = self.align(values)?;
         // A numeric without limits begins with its key.
-        let is_keyed = matches!(of, Type::Interval | Type::Jsonb | Type::Enum(_) | Type::Array(_) | Type::Record(_));
+        let is_keyed =
+            matches!(of, Type::Interval | Type::Jsonb | Type::Json | Type::Enum(_) | Type::Array(_) | Type::Record(_));
         if choice != Choice::Coalesce && !is_keyed {
             return self.kernel(if choice == Choice::Greatest { "greatest" } else { "least" }, values);
         }

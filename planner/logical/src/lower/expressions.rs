@@ -5,10 +5,12 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::TryCast;
 use datafusion::logical_expr::{Expr, Operator, lit};
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_binder::deeper;
 use meridian_planner_binder::tree::{self, Node, Test};
 use meridian_planner_binder::types::Type;
+use meridian_proto::packed::Packed;
 
 use super::calls::pair;
 use super::value::{Typed, joined};
@@ -31,6 +33,12 @@ impl Lowering<'_> {
             Node::Aggregate { up, index } => self.seen(*up, |frame| frame.aggregates.get(*index)),
             Node::Window(index) => self.seen(0, |frame| frame.windows.get(*index)),
             Node::Set(index) => self.seen(0, |frame| frame.sets.get(index)),
+            // A literal without a zone has got the offset of today.
+            Node::Constant(_)
+                if self.statement.generic.is_some() && *expr.of.innermost() == Type::Packed(Packed::Timetz) =>
+            {
+                Err(SqlError::unsupported("a plan with a constant of type timetz is not kept"))
+            }
             Node::Constant(value) => Ok(Value::constant(value.clone())),
             Node::Literal(None) if expr.of == Type::Unknown => Ok(Value::constant(ScalarValue::Null)),
             Node::Literal(text) => Ok(Value::constant(ScalarValue::Utf8(text.clone()))),

@@ -1,4 +1,4 @@
-//! Conversions between JSON and values of any type.
+//! Values of any type as jsonb, and records with the fields of a json or a jsonb.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -19,7 +19,9 @@ impl Lowering<'_> {
         match (from.of, from.element()) {
             _ if value.is_null() => Value::null(&DataType::Utf8),
             (Type::Jsonb, _) => Ok(value),
-            _ if from.is_plain() => Ok(Value::text(to_json(value.expr, from.held_as(&value.data_type), format))),
+            _ if from.is_plain() => {
+                Ok(Value::text(to_json(value.expr, from.held_as(&value.data_type), SqlType::Jsonb, format)))
+            }
             (Type::Record(record), _) => self.with_fields(value, |lowering, is_there, fields| {
                 let mut members = Vec::with_capacity(2 * fields.len());
                 for (value, field) in fields.into_iter().zip(&record.fields) {
@@ -29,7 +31,12 @@ impl Lowering<'_> {
             }),
             (_, Some(element)) => {
                 let elements = self.each(value, |lowering, value| lowering.json_of(value, element))?;
-                Ok(Value::text(to_json(elements.expr, SqlType::Array(Box::new(SqlType::Jsonb)), format)))
+                Ok(Value::text(to_json(
+                    elements.expr,
+                    SqlType::Array(Box::new(SqlType::Jsonb)),
+                    SqlType::Jsonb,
+                    format,
+                )))
             }
             _ => {
                 let text = self.output(value, from)?;
@@ -78,17 +85,18 @@ impl Lowering<'_> {
         let mut fields = Vec::with_capacity(record.fields.len());
         for (position, field) in record.fields.iter().enumerate() {
             let key = Value::constant(field.name.as_str());
-            let member = self.kernel("json_get", vec![json.clone(), key.clone()])?;
+            let member = self.kernel("verbatim_get", vec![json.clone(), key])?;
+            let is_given = member.expr.clone().is_not_null();
             let mut value = self.value_of_json(member, field.into())?;
             if let Some(base) = base {
                 let kept = self.field(base.clone(), position)?;
                 let kept = self.represent(kept, &value.data_type)?;
-                value = value.when(self.kernel("jsonb_exists", vec![json.clone(), key])?.expr, Some(kept));
+                value = value.when(is_given, Some(kept));
             }
             fields.push(value);
         }
         // The keys of anything but an object are an error.
-        let is_there = self.kernel("json_keys", vec![json.clone()])?.expr.is_not_null();
+        let is_there = self.kernel("verbatim_keys", vec![json.clone()])?.expr.is_not_null();
         self.row(is_there.or(lit(base.is_some())), fields)
     }
 
@@ -96,12 +104,12 @@ impl Lowering<'_> {
         let kind = self.kernel("jsonb_typeof", vec![json.clone()])?.expr;
         let is = |name: &str| kind.clone().eq(lit(name));
         let no_path = Value::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
-        let text = self.kernel("json_get_text", vec![json.clone(), no_path])?;
+        let text = self.kernel("verbatim_get_text", vec![json.clone(), no_path])?;
         match (to.of, to.element()) {
-            (Type::Jsonb, _) => Ok(json.when(!is("null"), None)),
+            (Type::Json | Type::Jsonb, _) => self.input(json.when(!is("null"), None), to),
             (Type::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.of),
             (_, Some(element)) => {
-                let elements = self.kernel("json_elements", vec![json])?;
+                let elements = self.kernel("verbatim_elements", vec![json])?;
                 let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;
                 let read = self.input(text, to)?;
                 let read = self.represent(read, &listed.data_type)?;

@@ -10,8 +10,10 @@ use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::registry::Comparison;
 use meridian_planner_binder::tree::Order;
 use meridian_planner_binder::types::{EnumType, Type};
+use meridian_proto::packed::Packed;
 
 use super::numbers::as_decimals;
+use super::value::Typed;
 use super::value::joined;
 use super::{Lowering, Result, Value};
 use crate::functions::records::row_key;
@@ -35,6 +37,11 @@ impl Lowering<'_> {
         match of {
             Type::Interval => self.kernel("interval_order", vec![value]),
             Type::Jsonb => self.kernel("jsonb_order", vec![value]),
+            // A json has no equality. Released versions compared the results of its functions as jsonb.
+            Type::Json => {
+                self.input(value, Typed::plain(&Type::Jsonb)).and_then(|jsonb| self.key(jsonb, &Type::Jsonb, usage))
+            }
+            Type::Packed(Packed::NumRange) => self.kernel("range_key", vec![value]),
             Type::Numeric if value.data_type == UNLIMITED || usage == Use::Part => {
                 self.kernel("numeric_key", vec![value])
             }

@@ -117,11 +117,11 @@ fn check_dimensions(data_type: &DataType) -> Result<()> {
 fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
     let sql_type: SqlType = Typed::from(field).held_as(data_type);
     let typmod = match field.typmod {
-        Some(Typmod::Time(modifier)) => modifier.typmod(),
+        Some(Typmod::Modifier(modifier)) => modifier.typmod(),
         Some(_) => field.of.sql_type(field.typmod).typmod(),
         None => -1,
     };
-    let enum_oid = if let Type::Enum(of) = &field.of { Some(of.oid) } else { None };
+    let enum_oid = field.of.enum_oid();
     let (name, catalog_type) = (field.name.clone(), field.of.catalog_type());
     OutputColumn { name, sql_type, catalog_type, enum_oid, typmod, table_oid: 0, attnum: 0 }
 }

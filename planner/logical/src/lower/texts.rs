@@ -7,6 +7,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::{Type, Typmod};
 use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
 
 use super::value::Typed;
 use super::{Lowering, Result, Value};
@@ -59,6 +60,7 @@ impl Lowering<'_> {
             (Type::Enum(of), _) => Value::text(enum_in(of, text.expr)),
             (Type::Record(record), _) => self.read_record(text, record)?,
             (Type::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, Value::constant(1)])?,
+            (Type::Catalog(CatalogType::Name), _) => Value::text(round_time(text.expr, Modifier::Name)),
             (Type::Catalog(of), None) if of.is_named() => {
                 Value::new(identify(self.catalog().objects(), Direction::Read, *of, text.expr), of.arrow())
             }
@@ -86,11 +88,11 @@ pub(super) fn padded(value: Value, of: Typed<'_>) -> Value {
     }
 }
 
-/// Cuts a text to its length, or rounds a time to its digits.
+/// Cuts a text to its length, or rounds a time or a numeric to its digits.
 pub(super) fn limited(value: Value, to: Typed<'_>) -> Value {
     let expr = match to.typmod {
         Some(Typmod::Length(_)) => cast_text(value.expr, &to.of.sql_type(to.typmod)),
-        Some(Typmod::Time(modifier)) => round_time(value.expr, modifier),
+        Some(Typmod::Modifier(modifier)) => round_time(value.expr, modifier),
         _ => value.expr,
     };
     Value { expr, ..value }

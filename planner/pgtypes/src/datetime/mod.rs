@@ -18,8 +18,10 @@ mod write;
 
 pub(crate) use fast::DayCache;
 pub use interval::parse_interval;
-pub(crate) use read::{parse_date, parse_time, parse_timestamp, parse_timestamptz};
-pub(crate) use write::{RecentHour, interval_us, write_date, write_interval, write_timestamp, write_timestamptz};
+pub(crate) use read::{parse_date, parse_time, parse_timestamp, parse_timestamptz, parse_timetz};
+pub(crate) use write::{
+    RecentHour, interval_us, write_date, write_interval, write_offset, write_timestamp, write_timestamptz,
+};
 pub(crate) use written_parts::write_time;
 
 use meridian_proto::sqlstate::{

@@ -9,6 +9,7 @@ use crate::calendar::{
 };
 use crate::error::{ValueError, lossy};
 use crate::format::Format;
+use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 use meridian_proto::time::US_PER_DAY;
 
@@ -101,4 +102,16 @@ pub(crate) fn parse_time(input: &[u8], format: &Format) -> Result<i64, ValueErro
     }
     let fields = tokens::split(input).and_then(|tokens| fields::decode_time(&tokens, format));
     fields.map(|fields| fields.time_us()).map_err(|fault| fault.into_error("time", input))
+}
+
+/// Parses a time with a zone. Without a date, the session's zone has the offset of today at that time.
+pub(crate) fn parse_timetz(input: &[u8], format: &Format) -> Result<ZonedTime, ValueError> {
+    let refused = |fault: Fault| fault.into_error("time with time zone", input);
+    let fields = tokens::split(input).and_then(|tokens| fields::decode_time(&tokens, format)).map_err(refused)?;
+    let today = || format.time_zone.to_local_us(format.now_us()).div_euclid(US_PER_DAY);
+    let (days, local_us) = (if fields.month == 0 { today() } else { fields.days() }, fields.time_us());
+    let east_s = fields.offset_s(days.saturating_mul(US_PER_DAY).saturating_add(local_us), &format.time_zone);
+    Some(ZonedTime { local_us, east_s })
+        .filter(|time| time.has_valid_zone())
+        .ok_or_else(|| refused(Fault::Displacement))
 }

@@ -205,7 +205,7 @@ pub(crate) fn write_timestamptz(us: i64, zone: &TimeZone, recent: &RecentHour, o
 }
 
 /// `+hh[:mm[:ss]]`
-fn write_offset(east_s: i32, out: &mut impl BufMut) {
+pub(crate) fn write_offset(east_s: i32, out: &mut impl BufMut) {
     out.put_u8(if east_s < 0 { b'-' } else { b'+' });
     let size = east_s.unsigned_abs();
     write_two(size / 3600, out);

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use arrow::array::BinaryArray;
 use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Decimal128Array, IntervalMonthDayNanoArray, StringArray,
     Time64MicrosecondArray, TimestampMicrosecondArray,
@@ -17,6 +18,10 @@ use arrow::datatypes::{
     UInt32Type,
 };
 use meridian_proto::SqlType;
+use meridian_proto::packed::Packed;
+use meridian_proto::packed::network::Network;
+use meridian_proto::packed::range::{Bound, Point, Range};
+use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
@@ -72,6 +77,8 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
             DataType::Utf8View => Column::TextView(array.as_string_view().clone()),
             _ => return None,
         },
+        SqlType::Json => Column::Text(array.as_string_opt::<i32>()?.clone()),
+        SqlType::Packed(of) => packed(*of, array.as_binary_opt()?, format)?,
         SqlType::Jsonb => Column::Jsonb(array.as_string_opt::<i32>()?.clone()),
         SqlType::Timestamptz => {
             Column::Timestamptz(timestamps(array)?, format.time_zone.clone(), RecentHour::new(format.date_style))
@@ -94,6 +101,22 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
             }
         }
     })
+}
+
+fn packed(of: Packed, values: &BinaryArray, format: &Format) -> Option<Column> {
+    let Some(subtype) = SqlType::Packed(of).subtype() else {
+        return Some(match of {
+            Packed::Timetz => Column::Timetz(values.iter().map(|bytes| ZonedTime::decode(bytes?)).collect()),
+            _ => Column::Network(values.iter().map(|bytes| Network::decode(bytes?)).collect(), of == Packed::Cidr),
+        });
+    };
+    let ranges: Vec<Range> = values.iter().map(|bytes| bytes.and_then(Range::decode).unwrap_or(Range(None))).collect();
+    let ends = |pick: fn(&(Bound, Bound)) -> &Bound| {
+        let points = Point::array(ranges.iter().map(|range| pick(range.0.as_ref()?).point()), &subtype.arrow());
+        Some(Encoder::new(&subtype, &points.ok()?, format))
+    };
+    let ends = Box::new([ends(|of| &of.0)?, ends(|of| &of.1)?]);
+    Some(Column::Range(ranges, ends))
 }
 
 /// Converts arrays of other types for which a plain cast would lose or misread values.

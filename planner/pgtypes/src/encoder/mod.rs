@@ -11,6 +11,9 @@ use arrow::array::{
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
+use meridian_proto::packed::network::Network;
+use meridian_proto::packed::range::Range;
+use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US};
 use meridian_proto::zone::TimeZone;
 
@@ -19,6 +22,7 @@ use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, Format};
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
+use crate::types::{network, range as ranges};
 
 pub(crate) use short::SHORT_BYTES;
 
@@ -64,6 +68,11 @@ pub(crate) enum Column {
     Interval(IntervalMonthDayNanoArray),
     Uuid(FixedSizeBinaryArray),
     Bytea(BinaryArray, ByteaOutput),
+    /// inet, or with the flag cidr.
+    Network(Vec<Option<Network>>, bool),
+    Timetz(Vec<Option<ZonedTime>>),
+    /// Ranges, with their lower and their upper bounds.
+    Range(Vec<Range>, Box<[Encoder; 2]>),
     Array {
         offsets: OffsetBuffer<i32>,
         elements: Box<Encoder>,
@@ -81,6 +90,15 @@ impl Encoder {
             nulls: array.logical_nulls(),
             extra_float_digits: format.extra_float_digits,
         }
+    }
+
+    /// Names another type as that of an array's elements. Enums and names are held as texts.
+    #[must_use]
+    pub fn with_element_oid(mut self, oid: Option<u32>) -> Self {
+        if let (Column::Array { element_oid, .. }, Some(oid)) = (&mut self.column, oid) {
+            *element_oid = oid;
+        }
+        self
     }
 
     /// Whether the value is NULL. This includes NULLs in the values of a dictionary, and arrays of type Null.
@@ -123,6 +141,16 @@ impl Encoder {
             Column::Interval(values) => datetime::write_interval(values.value(row), out),
             Column::Uuid(values) => uuid::write(values.value(row), out),
             Column::Bytea(values, output) => bytea::write(values.value(row), *output, out),
+            Column::Network(values, is_cidr) => {
+                out.put_slice(values[row].map(|of| of.text(*is_cidr)).unwrap_or_default().as_bytes())
+            }
+            Column::Timetz(values) => {
+                if let Some(time) = values[row] {
+                    datetime::write_time(time.local_us, out);
+                    datetime::write_offset(time.east_s, out);
+                }
+            }
+            Column::Range(values, ends) => ranges::write(&values[row], |end, out| ends[end].text(row, out), out),
             Column::Array { offsets, elements, .. } => elements.array_text(range(offsets, row), out),
         }
     }
@@ -169,6 +197,18 @@ impl Encoder {
             }
             Column::Uuid(values) => out.put_slice(values.value(row)),
             Column::Bytea(values, _) => out.put_slice(values.value(row)),
+            Column::Network(values, is_cidr) => {
+                values[row].into_iter().for_each(|of| network::write_binary(of, *is_cidr, out))
+            }
+            Column::Timetz(values) => {
+                if let Some(time) = values[row] {
+                    out.put_i64(time.local_us);
+                    out.put_i32(-time.east_s);
+                }
+            }
+            Column::Range(values, ends) => {
+                ranges::write_binary(&values[row], |end, out| ends[end].binary_field(row, out), out)
+            }
             Column::Array { offsets, elements, element_oid } => {
                 elements.array_binary(range(offsets, row), *element_oid, out);
             }

@@ -1,10 +1,12 @@
 //! Arrays of one dimension: `{1,2,NULL,"a b"}`.
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::packed::Packed;
 use meridian_proto::sqlstate::{
     ARRAY_SUBSCRIPT_ERROR, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INVALID_BINARY_REPRESENTATION,
     INVALID_TEXT_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION,
 };
+use meridian_proto::{FIRST_OID, SqlType};
 
 use crate::error::{ValueError, lossy};
 use crate::types::is_space;
@@ -228,7 +230,8 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if !(0..=1).contains(&flags) {
         return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid array flags"));
     }
-    if oid != element_oid {
+    // The OIDs of users' types differ between databases. Names are held as texts.
+    if oid != element_oid && oid < FIRST_OID && (oid, element_oid) != (NAME_OID, SqlType::Text.oid()) {
         let (found, expected) = (type_name(oid), type_name(element_oid));
         let message = format!(
             "binary data has array element type {oid} ({found}) instead of expected {element_oid} ({expected})"
@@ -273,7 +276,7 @@ fn type_name(oid: u32) -> &'static str {
     match oid {
         16 => "boolean",
         17 => "bytea",
-        19 => "name",
+        NAME_OID => "name",
         20 => "bigint",
         21 => "smallint",
         23 => "integer",
@@ -292,10 +295,11 @@ fn type_name(oid: u32) -> &'static str {
         1700 => "numeric",
         2950 => "uuid",
         3802 => "jsonb",
-        _ => "???",
+        _ => Packed::all().find(|packed| packed.oid() == oid).map_or("???", Packed::name),
     }
 }
 
+const NAME_OID: u32 = 19;
 /// Most dimensions of an array in PostgreSQL.
 const DIMENSIONS_MAX: i32 = 6;
 

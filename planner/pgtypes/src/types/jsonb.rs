@@ -1,5 +1,7 @@
 //! jsonb as text in PostgreSQL's normal form. Keys are ordered by length, then by bytes. Of equal keys the last one is
 //! kept. One space follows `,` and `:`. Numbers have no exponent and keep their digits.
+//!
+//! A json has the same syntax. It is only checked, and keeps its text.
 
 use std::fmt::Write as _;
 
@@ -21,9 +23,18 @@ const CONTEXT_BYTES: usize = 50;
 
 /// Converts a JSON text to the normal form.
 pub(crate) fn normalise(input: &[u8]) -> Result<String, ValueError> {
+    read(string::check(input)?, false)
+}
+
+/// Checks the text of a json.
+pub(crate) fn check(input: &[u8]) -> Result<&str, ValueError> {
     let text = string::check(input)?;
-    let mut reader =
-        Reader { text, place: 0, token: Token::End, token_start: 0, out: String::with_capacity(text.len()) };
+    read(text, true).map(|_| text)
+}
+
+fn read(text: &str, is_verbatim: bool) -> Result<String, ValueError> {
+    let out = String::with_capacity(text.len());
+    let mut reader = Reader { text, place: 0, token: Token::End, token_start: 0, out, is_verbatim };
     reader.advance()?;
     reader.value(0)?;
     if reader.token != Token::End {
@@ -59,6 +70,8 @@ struct Reader<'a> {
     token: Token,
     token_start: usize,
     out: String,
+    /// Whether only the syntax counts. Any exponent and any code unit is allowed then.
+    is_verbatim: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -71,6 +84,7 @@ impl<'a> Reader<'a> {
                 write_string(&value, &mut self.out);
                 self.advance()
             }
+            Token::Number if self.is_verbatim => self.advance(),
             Token::Number => {
                 let number = self.token_text();
                 write_number(number, &mut self.out)?;
@@ -246,6 +260,7 @@ impl<'a> Reader<'a> {
             b'n' => '\n',
             b'r' => '\r',
             b't' => '\t',
+            b'u' if self.is_verbatim => return self.four_digits(place, end).map(|_| place + 6),
             b'u' => return self.unicode_escape(place, end, value),
             _ => {
                 let bad = self.text[place + 1..].chars().next().unwrap_or(' ');

@@ -9,6 +9,8 @@ pub(crate) mod float;
 pub(crate) mod string;
 pub(crate) mod jsonb;
 pub(crate) mod numeric;
+pub(crate) mod network;
+pub(crate) mod range;
 
 /// C's `isspace`. PostgreSQL skips these characters around most values.
 #[inline]

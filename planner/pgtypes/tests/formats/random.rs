@@ -15,6 +15,7 @@ use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyHeader, CopyOptions};
 use meridian_pgtypes::{ColumnBuilder, ColumnWriter, DataRowWriter, Encoder, Format, TimeZone};
 use meridian_proto::SqlType;
 use meridian_proto::numeric::{Decimal, Natural, Numeric, encode};
+use meridian_proto::packed::Packed;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -194,7 +195,9 @@ fn all_types() -> Vec<SqlType> {
         SqlType::Uuid,
         SqlType::Bytea,
         SqlType::Jsonb,
+        SqlType::Json,
     ];
+    let scalars: Vec<_> = scalars.into_iter().chain(Packed::all().map(SqlType::Packed)).collect();
     let arrays = scalars.clone().into_iter().map(|element| SqlType::Array(Box::new(element)));
     scalars.iter().cloned().chain(arrays).collect()
 }

@@ -44,12 +44,14 @@ impl Session {
         // Existing rows have no value yet, so the column becomes NOT NULL later.
         let mut column = Column { id: table.last_column, not_null: false, ..new.column.clone() };
         if let Some(name) = &new.user_type {
-            column.modifier = Some(catalog.enum_modifier(name)?);
+            catalog.resolve_type(&mut column, name)?;
         }
         if let Some(sequence) = &new.sequence {
             self.keep_new_object(sequence_for(&table, &mut column, sequence, None, catalog), catalog).await?;
         }
-        let has_values = column.default.as_ref().is_some_and(|text| text != "NULL") || new.generated.is_some();
+        let has_values = column.default.as_ref().is_some_and(|text| text != "NULL")
+            || new.generated.is_some()
+            || column.domain_oid().is_some();
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
         self.define_expressions(&mut table, catalog)?;

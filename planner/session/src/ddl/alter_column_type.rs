@@ -19,6 +19,7 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
+use super::constraints::{check_sortable, keys_of};
 use super::{column_mut, named_column};
 use crate::dml::copy_condition::loose_columns;
 use crate::session::Session;
@@ -121,6 +122,7 @@ impl Session {
                 return Err(SqlError::unsupported("cannot alter type of a column used by a generated column"));
             }
         }
+        keys_of(&after).try_for_each(|(key, _)| check_sortable(&after, &key.columns))?;
         self.check_expressions(&after, &catalog)
     }
 
@@ -212,8 +214,10 @@ fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatal
             return Err(SqlError::unsupported(format!("cannot alter type of column \"{}\" twice", old.name)));
         }
         retyped.retain(|of| of.old.id != old.id);
-        let user_type = change.user_type.as_ref().map(|name| catalog.enum_modifier(name)).transpose()?;
-        let new = Column { sql_type: change.sql_type.clone(), modifier: user_type.or(change.modifier), ..old.clone() };
+        let mut new = Column { sql_type: change.sql_type.clone(), modifier: change.modifier, ..old.clone() };
+        if let Some(name) = &change.user_type {
+            catalog.resolve_type(&mut new, name)?;
+        }
         let are_kept =
             is_wider(&old.sql_type, &new.sql_type) && (new.modifier.is_none() || new.modifier == old.modifier);
         let value = change.using.clone().or_else(|| (!are_kept).then(|| quote_identifier(&old.name)));

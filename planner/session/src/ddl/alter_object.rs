@@ -1,4 +1,4 @@
-//! ALTER VIEW, SEQUENCE, TYPE and INDEX.
+//! ALTER VIEW, SEQUENCE, TYPE, DOMAIN and INDEX.
 
 use std::sync::Arc;
 
@@ -11,7 +11,6 @@ use meridian_planner_syntax::statements::constraints::renamed_words;
 use meridian_planner_syntax::statements::roles::RoleSpec;
 use meridian_proto::ColumnId;
 use meridian_proto::command::Command;
-use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence};
 use meridian_proto::role::{AccessChange, ObjectName};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
@@ -21,6 +20,7 @@ use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::{next_value_of, relation_name};
 use super::dependents::takes_values_of;
+use super::domains::check_renamable;
 use super::objects::{no_object, owned_object, owning_column};
 use super::{column_mut, done};
 use crate::session::Session;
@@ -40,7 +40,12 @@ impl Session {
             catalog.check_table_owner(&table)?;
             self.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
         } else if let Some(object) = owned_object(&catalog, alter.kind, &alter.name)? {
-            self.change_object(&object, &alter.change, &catalog).await?;
+            match &alter.change {
+                ObjectChange::Domain(actions) => {
+                    Box::pin(self.alter_domain(&object, actions, &catalog, cancel)).await?
+                }
+                change => self.change_object(&object, change, &catalog).await?,
+            }
         } else {
             self.skip_if(alter.if_exists, no_object(alter.kind, &alter.name))?;
         }
@@ -103,6 +108,9 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         catalog.check_free(namespace, name)?;
+        if matches!(object.kind, ObjectKind::Domain(_)) {
+            check_renamable(object, catalog)?;
+        }
         let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
         let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
         self.redirect_views(catalog, (&object.namespace, &object.name), &text)?;
@@ -111,9 +119,7 @@ impl Session {
             for column in &table.schema.columns {
                 let default = match &column.default {
                     Some(_) if takes_values_of(column, object, catalog) => next_value_of(&moved),
-                    Some(text) if column.modifier == Some(Modifier::Enum(object.oid)) => {
-                        renamed_words(text, &object.name, name)?
-                    }
+                    Some(text) if column.user_type() == Some(object.oid) => renamed_words(text, &object.name, name)?,
                     _ => continue,
                 };
                 let (mut table, _) = self.definition(table.id).await?;

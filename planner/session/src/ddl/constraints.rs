@@ -51,6 +51,9 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     let all: Vec<&Constraint> = neighbours.flat_map(|other| &other.constraints).chain(&table.constraints).collect();
     let taken: BTreeSet<&str> = all.iter().map(|constraint| constraint.name.as_str()).collect();
     let mut columns = ids(table, &spec.columns)?;
+    if matches!(spec.kind, SpecKind::Key(_) | SpecKind::Index(_)) {
+        check_sortable(table, &columns)?;
+    }
     let (kind, label) = match &spec.kind {
         SpecKind::Key(key) => {
             if key.is_primary && table.primary_key().is_some() {
@@ -106,6 +109,15 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     }
     check_constraint_name(table, &made.name)?;
     Ok(made)
+}
+
+/// Refuses the columns of a key or an index if one of them has no equality.
+pub(crate) fn check_sortable(table: &Table, columns: &[ColumnId]) -> Result<(), SqlError> {
+    if columns.iter().filter_map(|id| table.schema.column(*id)).all(|column| column.sql_type != SqlType::Json) {
+        return Ok(());
+    }
+    let message = "data type json has no default operator class for access method \"btree\"";
+    Err(SqlError::new(UNDEFINED_OBJECT, message).with_hint("Use jsonb."))
 }
 
 pub(crate) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
@@ -16,6 +17,7 @@ use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
 use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
@@ -175,7 +177,7 @@ pub(crate) fn defined(
         check_column_name(&table, &column.name)?;
         let mut column = Column { id, ..column.clone() };
         if let Some((_, name)) = create.user_types.iter().find(|(of, _)| *of == position) {
-            column.modifier = Some(catalog.enum_modifier(name)?);
+            catalog.resolve_type(&mut column, name)?;
         }
         if let Some((_, sequence)) = create.sequences.iter().find(|(of, _)| *of == own) {
             sequences.push(sequence_for(&table, &mut column, sequence, None, catalog));
@@ -234,7 +236,11 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
     }
     let column = |(index, found): (usize, OutputColumn)| Column {
         id: ColumnId(0),
-        modifier: modifier_of(&found),
+        modifier: modifier_of(&found).or(matches!(
+            found.catalog_type,
+            Some(CatalogType::Name | CatalogType::NameArray)
+        )
+        .then_some(Modifier::Name)),
         name: names.get(index).cloned().unwrap_or(found.name),
         // The digits of a computed numeric are no limit for later rows.
         sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {

@@ -12,7 +12,6 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
@@ -111,9 +110,11 @@ impl Session {
                         all.try_for_each(|member| self.cascade_to(cascade, &what, &member))?;
                         self.empty_schema(&object.name, cancel).await?;
                     }
-                    ObjectKind::Enum(_) | ObjectKind::Sequence(_) => {
-                        self.detach_columns(object, &what, cascade, cancel).await?
+                    ObjectKind::Enum(_) | ObjectKind::Domain(_) => {
+                        Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
+                        self.detach_columns(object, &what, cascade, cancel).await?;
                     }
+                    ObjectKind::Sequence(_) => self.detach_columns(object, &what, cascade, cancel).await?,
                 }
                 self.keep(Command::DropObject { oid: object.oid })?;
                 if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
@@ -142,7 +143,7 @@ impl Session {
         for table in catalog.tables() {
             for column in &table.schema.columns {
                 let user = format!("column {} of table {}", column.name, table.name);
-                if column.modifier == Some(Modifier::Enum(object.oid)) {
+                if column.user_type() == Some(object.oid) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
                     self.store_columns(table.id, cancel).await?;

@@ -44,6 +44,7 @@ impl Session {
             NewObject::Sequence { .. } => "CREATE SEQUENCE",
             NewObject::Schema { .. } => "CREATE SCHEMA",
             NewObject::Enum(_) => "CREATE TYPE",
+            NewObject::Domain(_) => "CREATE DOMAIN",
         };
         self.check_may_write(tag)?;
         let catalog = self.catalog_for_new(&create.name, cancel).await?;
@@ -95,6 +96,7 @@ impl Session {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
             }
             NewObject::Enum(labels) => ObjectKind::Enum(labels.clone()),
+            NewObject::Domain(column) => ObjectKind::Domain(Box::new(self.new_domain(&name, column, catalog).await?)),
         };
         Ok(Object { oid: 0, namespace: catalog.namespace_for_new(&name)?, name: name.name, kind })
     }
@@ -112,7 +114,9 @@ impl Session {
             ObjectKind::Schema => {
                 Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
             }
-            ObjectKind::View(_) | ObjectKind::Enum(_) => Self::ownership(catalog, &relation, ObjectClass::Relation),
+            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) => {
+                Self::ownership(catalog, &relation, ObjectClass::Relation)
+            }
             ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
             ObjectKind::Trigger(_) => Vec::new(),
             ObjectKind::Sequence(sequence) => {
@@ -214,7 +218,7 @@ pub(crate) fn owned_object(
 ) -> Result<Option<Arc<Object>>, SqlError> {
     let found = if kind == Dropped::Schema { catalog.schema(&name.name) } else { catalog.object(name) };
     match found {
-        Some(object) if kind_of(&object) == kind => {
+        Some(object) if kind_of(&object) == kind || (kind_of(&object), kind) == (Dropped::Domain, Dropped::Type) => {
             catalog.check_owner(object.oid, kind.word(), &object.name).map(|()| Some(object))
         }
         None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
@@ -228,6 +232,7 @@ pub(crate) fn kind_of(object: &Object) -> Dropped {
         ObjectKind::Sequence(_) => Dropped::Sequence,
         ObjectKind::Schema => Dropped::Schema,
         ObjectKind::Enum(_) => Dropped::Type,
+        ObjectKind::Domain(_) => Dropped::Domain,
         ObjectKind::Routine(_) => Dropped::Function,
         ObjectKind::Trigger(_) => Dropped::Trigger,
     }
@@ -236,7 +241,7 @@ pub(crate) fn kind_of(object: &Object) -> Dropped {
 pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
     let sqlstate = match kind {
         Dropped::Schema => INVALID_SCHEMA_NAME,
-        Dropped::Index | Dropped::Type | Dropped::Trigger => UNDEFINED_OBJECT,
+        Dropped::Index | Dropped::Type | Dropped::Domain | Dropped::Trigger => UNDEFINED_OBJECT,
         Dropped::Function => UNDEFINED_FUNCTION,
         Dropped::View | Dropped::Sequence => UNDEFINED_TABLE,
     };
@@ -260,7 +265,7 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
             Err(SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")))
         }
         ObjectKind::Schema => Ok(()),
-        ObjectKind::Enum(_) => catalog
+        ObjectKind::Enum(_) | ObjectKind::Domain(_) => catalog
             .check_free(namespace, name)
             .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
         _ => catalog.check_free(namespace, name),

@@ -1,5 +1,7 @@
-//! CHECK constraints: conditions that must not be false for any row of a table.
+//! CHECK constraints: conditions that must not be false for any row of a table. The constraints of its columns'
+//! domains are such conditions, too.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
@@ -7,15 +9,19 @@ use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_syntax::statements::constraints::renamed;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
+use meridian_proto::object::Domain;
 
 use super::copy_condition::loose_columns;
 
 pub(crate) struct Check {
     pub name: String,
     pub condition: Arc<dyn PhysicalExpr>,
+    /// The error of a domain's constraint; `None` for one of the table.
+    pub violation: Option<SqlError>,
 }
 
 impl Check {
@@ -24,14 +30,32 @@ impl Check {
         let mut checks = Vec::new();
         for constraint in &table.constraints {
             let ConstraintKind::Check(text) = &constraint.kind else { continue };
-            let (columns, _) = loose_columns(table)?;
-            let condition = planning.value(&parse_expression(text)?, &columns, Assignment::to(Clause::Check, &[]))?;
-            let condition = planning.compile(condition.expr, &columns)?;
-            checks.push(Self { name: constraint.name.clone(), condition });
+            checks.push(Self::compile(&constraint.name, text, table, planning)?);
         }
         // PostgreSQL reports the first violated constraint by name.
         checks.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Self::of_domains(table, planning)?.into_iter().chain(checks).collect())
+    }
+
+    fn of_domains(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
+        let (mut checks, domains) = (Vec::new(), LazyCell::new(|| planning.domains()));
+        for column in table.schema.columns.iter().filter(|column| !column.is_hidden()) {
+            let Some(domain) = column.domain_oid().and_then(|oid| domains.by_oid(oid)) else { continue };
+            let not_null = domain.not_null.then_some((None, "VALUE IS NOT NULL"));
+            let named = domain.checks.iter().map(|(name, text)| (Some(name.as_str()), text.as_str()));
+            for (name, text) in not_null.into_iter().chain(named) {
+                let text = renamed(text, Domain::VALUE, &column.name)?;
+                let check = Self::compile(name.unwrap_or_default(), &text, table, planning)?;
+                checks.push(Self { violation: Some(domain.violation(name)), ..check });
+            }
+        }
         Ok(checks)
+    }
+
+    fn compile(name: &str, text: &str, table: &Table, planning: &Planning) -> Result<Self, SqlError> {
+        let (columns, _) = loose_columns(table)?;
+        let condition = planning.value(&parse_expression(text)?, &columns, Assignment::to(Clause::Check, &[]))?;
+        Ok(Self { name: name.to_owned(), condition: planning.compile(condition.expr, &columns)?, violation: None })
     }
 
     /// The first row for which the condition is false. NULL counts as true.

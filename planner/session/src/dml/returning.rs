@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::datatypes::FieldRef;
 use datafusion::catalog::{MemTable, TableProvider};
 use datafusion::scalar::ScalarValue;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::returning::{Returning, WRITTEN};
 use meridian_proto::SqlType;
@@ -68,7 +71,9 @@ impl Written<'_> {
 
 /// The result of a RETURNING that only names columns.
 pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<Outcome, SqlError> {
-    let columns = rows.schema_ref().fields().iter().map(|field| stored_column(field)).collect::<Result<_, _>>()?;
+    let column =
+        |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
+    let columns = rows.schema_ref().fields().iter().map(column).collect::<Result<_, SqlError>>()?;
     Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
 }
 

@@ -16,6 +16,7 @@ use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::with_type;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_logical::functions::session;
@@ -25,6 +26,7 @@ use meridian_planner_syntax::statements::update_delete::is_default;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
@@ -43,6 +45,8 @@ pub(crate) struct RowMaker {
     /// Positions in the table of the provided columns, in the statement's order.
     pub given: Vec<usize>,
     sources: Vec<Source>,
+    /// DEFAULT of each column of the table, which may be that of its domain.
+    pub defaults: Vec<Option<String>>,
     condition: Option<CopyCondition>,
     checks: Vec<Check>,
     /// Positions of the columns with enum types.
@@ -106,7 +110,9 @@ impl RowMaker {
     /// `given` are the positions of the columns that the statement provides.
     pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &Planning) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
-        for (position, column) in table.schema.columns.iter().enumerate() {
+        let columns = &with_domain_defaults(&table, planning).schema.columns;
+        let defaults = columns.iter().map(|column| column.default.clone()).collect();
+        for (position, column) in columns.iter().enumerate() {
             if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
                 sources.push(Source::Stored(stored(&table, column, text, planning)?));
                 continue;
@@ -120,7 +126,7 @@ impl RowMaker {
         let checks = Check::all(&table, planning)?;
         let mut enums = Vec::new();
         for (position, column) in table.schema.columns.iter().enumerate() {
-            let oid = column.modifier.and_then(Modifier::enum_oid);
+            let oid = column.modifier.and_then(Modifier::enum_oid).map(|oid| oid & !ARRAY_OID_BIT);
             enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
         }
         Ok(Self {
@@ -128,6 +134,7 @@ impl RowMaker {
             table,
             given,
             sources,
+            defaults,
             condition: None,
             checks,
             enums,
@@ -193,6 +200,9 @@ impl RowMaker {
         let whole = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;
         for check in &self.checks {
             if let Some(row) = check.violated_by(&whole)? {
+                if let Some(violation) = &check.violation {
+                    return Err(violation.clone());
+                }
                 let message = format!(
                     "new row for relation \"{}\" violates check constraint \"{}\"",
                     self.table.name, check.name
@@ -267,7 +277,7 @@ fn cut(text: &str) -> String {
 
 /// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
-    match column.modifier {
+    match column.base_modifier() {
         Some(Modifier::Enum(_)) => Ok(array),
         Some(modifier) => Ok(round_array(&array, modifier)?),
         None => fit_text(array, &column.sql_type),
@@ -316,6 +326,19 @@ pub(crate) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError
     if expr.exists(changes)? { Err(SqlError::new(INVALID_OBJECT_DEFINITION, message)) } else { Ok(()) }
 }
 
+/// The table with the default of its domain for each column that has none of its own.
+pub(crate) fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Table> {
+    let inherits = |column: &Column| column.default.is_none() && column.domain_oid().is_some();
+    if !table.schema.columns.iter().any(inherits) {
+        return Cow::Borrowed(table);
+    }
+    let (mut table, domains) = (table.clone(), planning.domains());
+    for column in table.schema.columns.iter_mut().filter(|column| inherits(column)) {
+        column.default = column.domain_oid().and_then(|oid| domains.by_oid(oid)?.value.default.clone());
+    }
+    Cow::Owned(table)
+}
+
 /// The compiled DEFAULT of a column.
 fn default_of(planning: &Planning, column: &Column) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
     let Some(text) = &column.default else { return Ok(None) };
@@ -324,12 +347,14 @@ fn default_of(planning: &Planning, column: &Column) -> Result<Option<Arc<dyn Phy
     planning.compile(value.expr, &schema).map(Some)
 }
 
-/// Evaluates a constant as a value of `sql_type`.
+/// Evaluates a constant as a parameter of `sql_type`.
 pub(crate) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
     let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
     let column = Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None };
     let value = planning.value(expr, &DFSchema::empty(), Assignment::to(Clause::Argument, &[&column]))?;
-    planning.folded(value.expr)?.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))
+    let value = planning.folded(value.expr)?;
+    let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;
+    Ok(with_type(value, &column.sql_type)?)
 }
 
 pub(crate) fn columns_at<'a>(table: &'a Table, positions: &[usize]) -> Vec<&'a Column> {

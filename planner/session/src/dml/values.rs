@@ -11,6 +11,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::{needs_type, without_type};
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::cast_value;
@@ -50,7 +51,7 @@ impl Session {
             for (index, position) in maker.given.iter().enumerate() {
                 let column = &maker.table.schema.columns[*position];
                 if !values.is_plain(row, index, &column.sql_type) {
-                    let default = || column.default.as_deref().map(parse_expression);
+                    let default = || maker.defaults[*position].as_deref().map(parse_expression);
                     let expr = values.expression(row, index).transpose().or_else(default).transpose()?;
                     planned.extend(expr.map(|expr| ((row, index), column, expr)));
                 }
@@ -147,7 +148,7 @@ impl Cells<'_> {
         match cell {
             Cell::Text(text) | Cell::Number(text) => {
                 let text = self.values.text(text);
-                let text = column.modifier.map_or(Cow::Borrowed(text), |modifier| modifier.with_unit(text));
+                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| modifier.with_unit(text));
                 builder.push_text(text.as_bytes(), &self.format)?;
             }
             Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
@@ -172,6 +173,7 @@ fn parameter_for(
         (ScalarValue::Int16(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
         (ScalarValue::Int32(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
         (ScalarValue::Int16(value), SqlType::Float8) => ScalarValue::Float64(value.map(Into::into)),
+        (value, wanted) if needs_type(wanted) || without_type(value).is_some() => cast_value(value, wanted, format)?,
         (value, wanted) if value.data_type() == wanted.arrow() => value.clone(),
         (value, wanted) => cast_value(value, wanted, format).map_err(|_| {
             SqlError::new(

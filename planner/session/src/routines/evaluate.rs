@@ -327,9 +327,15 @@ impl Session {
         if datum.of == of && of.name.is_none() {
             return Ok(datum);
         }
-        if datum.values.null_count() == rows {
+        if datum.values.null_count() == rows && of.name.is_none() {
             return Ok(Datum { values: new_null_array(&of.sql.arrow(), rows), of });
         }
+        // The cast to a domain would cut a text that an assignment must refuse.
+        let datum = if of.name.is_some() && of.sql != SqlType::Text {
+            self.convert(datum, &of.sql.clone().into())?
+        } else {
+            datum
+        };
         let is_kin = datum.of.rank().zip(of.rank()).is_some_and(|(one, other)| one.0 == other.0);
         let is_spelled = of.sql == SqlType::Text && matches!(datum.of.sql, SqlType::Bool | SqlType::Char(_));
         if is_kin || is_spelled || of.name.is_some() {
@@ -337,7 +343,7 @@ impl Session {
                 "{SELECT}{}::{}{}",
                 input(0, &datum.of),
                 of.shown(),
-                if of.name.is_some() { "::text" } else { "" }
+                if of.name.is_some() && of.sql == SqlType::Text { "::text" } else { "" }
             );
             if let Some(cast) = self.compute_over(text, std::slice::from_ref(&datum), rows)? {
                 return Datum::new(&cast.values, of);
@@ -449,7 +455,7 @@ fn show_record(
         Usage::Fields => record.values.iter().map(show).collect::<Vec<_>>().join(", "),
         Usage::Json if !record.is_null => {
             let pairs: Vec<_> = fields.map(|(name, value)| format!("{}, {}", literal(name), show(value))).collect();
-            format!("jsonb_build_object({})", pairs.join(", "))
+            format!("_row_to_json({})", pairs.join(", "))
         }
         Usage::IsNull => show(&null_if(record.values.iter().all(Datum::is_null))),
         Usage::IsNotNull => show(&null_if(record.is_null || record.values.iter().any(Datum::is_null))),

@@ -12,6 +12,7 @@ use meridian_client::v1::{size_bytes, slices};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::typed_values::with_type;
 use meridian_planner_session::stream::{cancellable, check};
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
@@ -172,8 +173,11 @@ impl Call {
         for row in 0..rows.num_rows() {
             check(&self.cancel)?;
             self.door.counters.statements.add(1);
-            let values =
-                columns.iter().map(|column| ScalarValue::try_from_array(column, row)).collect::<Result<_, _>>()?;
+            let values = columns
+                .iter()
+                .zip(&prepared.parameters)
+                .map(|(column, of)| with_type(ScalarValue::try_from_array(column, row)?, of))
+                .collect::<Result<_, _>>()?;
             let outcome = self.session.execute(&prepared, values, self.cancel.clone()).await?;
             count += self.deliver(outcome, output).await?;
         }

@@ -27,10 +27,11 @@ pub fn batch(rows: &RecordBatch, columns: &[OutputColumn], schema: &SchemaRef) -
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), arrays.collect::<Result<_, _>>()?, &options)?)
 }
 
-/// A numeric without a precision is sent as text, since no Arrow decimal holds all its values.
+/// A numeric without a precision is sent as text, since no Arrow decimal holds all its values. So are the packed
+/// types, whose bytes no client knows.
 fn sent_as(sql_type: &SqlType) -> SqlType {
     match sql_type {
-        SqlType::Numeric(None) => SqlType::Text,
+        SqlType::Numeric(None) | SqlType::Packed(_) => SqlType::Text,
         SqlType::Array(element) => SqlType::Array(Box::new(sent_as(element))),
         other => other.clone(),
     }

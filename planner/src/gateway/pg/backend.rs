@@ -40,7 +40,7 @@ pub fn error(output: &mut BytesMut, severity: Severity, error: &SqlError) {
         (b'P', error.position.map(|position| position.to_string())),
         (b'W', error.context.clone()),
         (b's', error.about.as_ref().map(|about| about.schema.clone())),
-        (b't', error.about.as_ref().map(|about| about.table.clone())),
+        (b't', error.about.as_ref().map(|about| about.table.clone()).filter(|table| !table.is_empty())),
         (b'c', error.about.as_ref().and_then(|about| about.column.clone())),
         (b'n', error.about.as_ref().and_then(|about| about.constraint.clone())),
     ];

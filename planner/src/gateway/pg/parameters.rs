@@ -8,11 +8,12 @@ use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, from_binary, from_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::typed_values::{needs_type, with_type};
 use meridian_planner_logical::functions::convert::cast_value;
 use meridian_proto::SqlType;
+use meridian_proto::packed::Packed;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
 
-const OID_JSON: u32 = 114;
 /// OID of `oid[]`.
 const OID_ARRAY: u32 = 1028;
 
@@ -37,7 +38,9 @@ pub fn declared_type(oid: u32) -> Option<SqlType> {
         1186 => SqlType::Interval,
         1700 => SqlType::Numeric(None),
         2950 => SqlType::Uuid,
-        OID_JSON | 3802 => SqlType::Jsonb,
+        114 => SqlType::Json,
+        3802 => SqlType::Jsonb,
+        _ if let Some(of) = Packed::all().find(|of| of.oid() == oid) => SqlType::Packed(of),
         _ => SqlType::Array(Box::new(array_element(oid)?)),
     })
 }
@@ -67,7 +70,8 @@ fn array_element(oid: u32) -> Option<SqlType> {
         1231 => SqlType::Numeric(None),
         2951 => SqlType::Uuid,
         3807 => SqlType::Jsonb,
-        _ => return None,
+        199 => SqlType::Json,
+        _ => SqlType::Packed(Packed::all().find(|of| of.array_oid() == oid)?),
     })
 }
 
@@ -81,7 +85,9 @@ pub fn read_parameter(
     format: &Format,
 ) -> Result<ScalarValue, SqlError> {
     let Some(bytes) = bytes else {
-        return ScalarValue::try_from(&wanted.arrow()).map_err(|error| internal(&error));
+        return ScalarValue::try_from(&wanted.arrow())
+            .and_then(|null| with_type(null, wanted))
+            .map_err(|error| internal(&error));
     };
     let sent = declared_type(declared).unwrap_or_else(|| wanted.clone());
     if let Some(value) = plain_value(&sent, is_binary, bytes).filter(|_| sent == *wanted) {
@@ -92,16 +98,19 @@ pub fn read_parameter(
         (true, _) if declared == OID_ARRAY => {
             from_binary(&SqlType::Array(Box::new(SqlType::Int4)), &as_integers(bytes))
         }
-        // json has no binary format of its own, whereas jsonb's begins with a version.
-        (true, _) if declared != OID_JSON => from_binary(&sent, bytes),
+        (true, _) => from_binary(&sent, bytes),
         _ => from_text(&sent, bytes, format),
     };
-    let value = ScalarValue::try_from_array(&array?, 0).map_err(|error| internal(&error))?;
-    if value.data_type() == wanted.arrow() {
+    let value = ScalarValue::try_from_array(&array?, 0)
+        .and_then(|value| with_type(value, &sent))
+        .map_err(|error| internal(&error))?;
+    if sent == *wanted || (value.data_type() == wanted.arrow() && !needs_type(wanted)) {
         return Ok(value);
     }
     let message = || format!("parameter of type {sent} cannot be taken as {wanted}");
-    cast_value(&value, wanted, format).map_err(|_| SqlError::new(DATATYPE_MISMATCH, message()))
+    cast_value(&value, wanted, format)
+        .and_then(|value| with_type(value, wanted))
+        .map_err(|_| SqlError::new(DATATYPE_MISMATCH, message()))
 }
 
 /// Reads the most common parameters without building an array for each.
@@ -169,6 +178,9 @@ mod tests {
             SqlType::Uuid,
             SqlType::Bytea,
             SqlType::Jsonb,
+            SqlType::Json,
+            SqlType::Packed(Packed::Inet),
+            SqlType::Packed(Packed::TstzRange),
         ];
         for scalar in scalars {
             assert_eq!(declared_type(scalar.oid()), Some(scalar.clone()));

@@ -58,7 +58,7 @@ fn recode_columns(message: &[u8], encoding: Encoding, output: &mut BytesMut) {
 
 /// Whether a column's values are sent as text. Text types have the same representation in the binary format.
 pub fn is_text(sql_type: &SqlType, is_binary: bool) -> bool {
-    !is_binary || matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
+    !is_binary || matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Json)
 }
 
 /// Converts the DataRow at the end of the output. `texts` tells for each column whether it is a text.

@@ -117,7 +117,10 @@ impl RowEncoder {
             let message = format!("internal error: a row of {} columns for {}", batch.num_columns(), columns.len());
             return Err(SqlError::new(INTERNAL_ERROR, message));
         }
-        let values = columns.iter().zip(batch.columns()).map(|(of, array)| Encoder::new(&of.sql_type, array, format));
+        let values = columns
+            .iter()
+            .zip(batch.columns())
+            .map(|(of, array)| Encoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()));
         let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
         let texts = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
         let (writer, texts) = (DataRowWriter::new(writers.collect()), texts.collect());

@@ -167,14 +167,22 @@ pub(crate) fn bare_text(expr: &ast::Expr) -> String {
     if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
 }
 
-/// The name of a type that is not built in. Only the catalog knows whether it exists.
+/// The name of a type that is not built in, also of the elements of an array. Only the catalog knows whether it
+/// exists.
 pub fn user_type(data_type: &ast::DataType) -> Option<Name> {
+    if let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type {
+        return user_type(element);
+    }
     let ast::DataType::Custom(name, arguments) = data_type else { return None };
     let is_unknown = arguments.is_empty() && sql_type(data_type).is_err_and(|error| error.sqlstate == UNDEFINED_OBJECT);
     object_name(name).ok().filter(|_| is_unknown)
 }
 
-/// The type in which a column's values are stored. Enum types are stored as texts.
+/// The type in which a column's values are stored. Texts stand in for a type that the catalog must look up.
 pub(crate) fn stored_type(data_type: &ast::DataType) -> Result<SqlType, SqlError> {
-    if user_type(data_type).is_some() { Ok(SqlType::Text) } else { sql_type(data_type) }
+    match (user_type(data_type), data_type) {
+        (None, _) => sql_type(data_type),
+        (_, ast::DataType::Array(_)) => Ok(SqlType::Array(Box::new(SqlType::Text))),
+        _ => Ok(SqlType::Text),
+    }
 }

@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
 
+use super::domains::domain_change;
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
 use crate::name::Name;
@@ -49,8 +50,11 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
             ObjectChange::Rename(cursor.identifier()?)
         }
         Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
-        Dropped::Type if cursor.eat_words(&["owner", "to"]) => ObjectChange::Own(RoleSpec::Name(cursor.identifier()?)),
+        Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {
+            ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
+        }
         Dropped::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
+        Dropped::Domain => domain_change(cursor)?,
         _ => {
             return Err(SqlError::unsupported(format!(
                 "this form of ALTER {} is not supported",

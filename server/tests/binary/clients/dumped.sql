@@ -1,6 +1,11 @@
 -- A database with one of everything that pg_dump writes.
 CREATE SCHEMA app;
 CREATE TYPE app.mood AS ENUM ('low', 'high');
+CREATE DOMAIN app.positive AS numeric(40,1) DEFAULT 1 CHECK (VALUE > 0);
+CREATE DOMAIN app.few AS app.positive NOT NULL CONSTRAINT small CHECK (VALUE < 10);
+CREATE DOMAIN app.label AS text CHECK (VALUE <> '');
+CREATE TABLE app.kinds (few app.few, label app.label, moods app.mood[], who name, j json DEFAULT '{ }', a inet, z timetz(2), r tstzrange);
+INSERT INTO app.kinds VALUES (DEFAULT, 'a', '{low}', 'me', DEFAULT, '::1/64', '10:00+02', '[2024-01-01,)');
 CREATE SEQUENCE app.tickets START 10 INCREMENT 5;
 CREATE TABLE app.sites (id serial PRIMARY KEY, name varchar(20) NOT NULL UNIQUE, size int CHECK (size > 0), mood app.mood);
 CREATE TABLE app.parts (id int GENERATED ALWAYS AS IDENTITY, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);

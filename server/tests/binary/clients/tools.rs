@@ -47,7 +47,9 @@ async fn a_dump_is_read_back() {
         let query = format!("SELECT * FROM timescaledb_information.{view} ORDER BY 2, 3");
         assert_eq!(old.rows(&query).await, new.rows(&query).await, "{view}");
     }
-    for query in ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE big"] {
+    for query in
+        ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE app.kinds", "TABLE big"]
+    {
         assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
     }
     let jobs = "SELECT hypertable_name, proc_name, config - 'hypertable_id' - 'mat_hypertable_id', schedule_interval, \
@@ -67,6 +69,9 @@ async fn a_dump_is_read_back() {
         "FUNCTION public.doubled();",
         "PROCEDURE app.count_up",
         "one a minute",
+        "CREATE DOMAIN app.few AS app.positive NOT NULL",
+        "CONSTRAINT small CHECK ((VALUE < 10))",
+        "moods app.mood[]",
         "ON DELETE CASCADE",
         "OWNER TO reader",
         "DEFAULT PRIVILEGES",

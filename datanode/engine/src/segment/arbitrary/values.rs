@@ -122,11 +122,11 @@ fn scalars(sql_type: &SqlType, numbers: &[Option<i64>], places: u8) -> ArrayRef 
                 all().flat_map(|n| (n as u128).wrapping_mul(0x1_0000_0001_0003).to_be_bytes()).collect();
             Arc::new(FixedSizeBinaryArray::new(16, bytes.into(), nulls))
         }
-        SqlType::Bytea => {
+        SqlType::Bytea | SqlType::Packed(_) => {
             let array = BinaryArray::from_iter_values(all().map(binary));
             Arc::new(BinaryArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }
-        SqlType::Text | SqlType::Jsonb => {
+        SqlType::Text | SqlType::Jsonb | SqlType::Json => {
             let array = StringArray::from_iter_values(all().map(text));
             Arc::new(StringArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }

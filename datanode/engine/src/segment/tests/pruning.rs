@@ -37,9 +37,9 @@ fn value(array: &dyn Array, sql_type: &SqlType, row: usize) -> Option<Value> {
         SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => {
             Value::Bytes(array.as_string::<i32>().value(row).as_bytes().to_vec())
         }
-        SqlType::Bytea => Value::Bytes(array.as_binary::<i32>().value(row).to_vec()),
+        SqlType::Bytea | SqlType::Packed(_) => Value::Bytes(array.as_binary::<i32>().value(row).to_vec()),
         SqlType::Uuid => Value::Bytes(array.as_fixed_size_binary().value(row).to_vec()),
-        SqlType::Interval | SqlType::Jsonb | SqlType::Array(_) => return None,
+        SqlType::Interval | SqlType::Jsonb | SqlType::Json | SqlType::Array(_) => return None,
     })
 }
 

@@ -28,6 +28,7 @@ use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, 
 use super::ConstraintChecker;
 use crate::ddl::constraints::keys_of;
 use crate::dml::returning::relation_of;
+use crate::dml::rows::with_domain_defaults;
 use crate::dml::rows::{RowMaker, check_updatable, columns_at, positions};
 use crate::dml::update_delete::valued;
 use crate::query::{learn_of, types_of};
@@ -83,7 +84,10 @@ impl Upsert {
         let arbiters = arbiters(table, &conflict.target, &session.planning(catalog))?;
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, update: None }) };
         check_updatable(table, &update.values)?;
-        let (given, update) = (changed_positions(update, table)?, update.resolved(table, &conflict.shown)?);
+        let (given, update) = (
+            changed_positions(update, table)?,
+            update.resolved(&with_domain_defaults(table, &session.planning(catalog)), &conflict.shown)?,
+        );
         let planning = session.planning(catalog).with_parameters(parameters);
         let values = if update.has_query() {
             // Errors of the query must not wait for the first conflict.
@@ -208,7 +212,10 @@ pub(crate) fn learn_types(
     known: &mut Vec<Option<SqlType>>,
 ) -> Result<(), SqlError> {
     let Some(update) = &conflict.update else { return Ok(()) };
-    let (given, update) = (changed_positions(update, table)?, update.resolved(table, &conflict.shown)?);
+    let (given, update) = (
+        changed_positions(update, table)?,
+        update.resolved(&with_domain_defaults(table, &session.planning(catalog)), &conflict.shown)?,
+    );
     let none = RecordBatch::new_empty(table.schema.arrow());
     let catalog = with_pairs(catalog, &none, &none)?;
     let planning = session.planning(&catalog).with_types(known);

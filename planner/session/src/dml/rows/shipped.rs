@@ -106,7 +106,7 @@ impl Draft<'_> {
         for position in &positions {
             let column = &self.maker.table.schema.columns[*position];
             let value = ident(&column.name);
-            let value = match (column.modifier, self.is_short(column)?) {
+            let value = match (column.base_modifier(), self.is_short(column)?) {
                 (Some(Modifier::Enum(_)), _) | (None, None) => continue,
                 (Some(modifier), _) => round_time(value, modifier),
                 (None, Some(is_short)) => {
@@ -132,7 +132,10 @@ impl Draft<'_> {
         for position in &self.changed {
             let of = &self.maker.table.schema.columns[*position];
             let labels = self.maker.enums.iter().find(|(at, _)| at == position).map(|(_, of)| &of.labels);
-            let is_label = labels.map(|labels| ident(&of.name).in_list(labels.iter().map(lit).collect(), false));
+            // The labels of an array were checked by its cast.
+            let is_label = labels
+                .filter(|_| of.sql_type == SqlType::Text)
+                .map(|labels| ident(&of.name).in_list(labels.iter().map(lit).collect(), false));
             for condition in self.is_short(of)?.into_iter().chain(is_label) {
                 conditions.push(self.state.create_physical_expr(condition, &self.columns)?);
             }

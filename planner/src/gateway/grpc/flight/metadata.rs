@@ -15,6 +15,7 @@ use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
 use meridian_proto::object::ObjectKind;
+use meridian_proto::packed::Packed;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
@@ -130,7 +131,11 @@ fn types() -> Result<XdbcTypeInfoData, FlightError> {
         (SqlType::Uuid, XdbcDataType::XdbcBinary),
         (SqlType::Bytea, XdbcDataType::XdbcVarbinary),
         (SqlType::Jsonb, XdbcDataType::XdbcLongvarchar),
-    ] {
+        (SqlType::Json, XdbcDataType::XdbcLongvarchar),
+    ]
+    .into_iter()
+    .chain(Packed::all().map(|of| (SqlType::Packed(of), XdbcDataType::XdbcVarchar)))
+    {
         types.append(XdbcTypeInfo {
             type_name: sql_type.to_string(),
             data_type,

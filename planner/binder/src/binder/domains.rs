@@ -1,0 +1,74 @@
+//! Casts to domains. A value of a domain has the domain's base type from then on, so only a cast has constraints.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::statements::columns::user_type;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::object::Domain;
+
+use super::{Binder, Clause, Given, Parameters, Purpose};
+use crate::Result;
+use crate::registry::{Absent, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
+use crate::tree::{Call, Expr, Node, Source};
+use crate::types::{DomainType, Field};
+
+impl Binder<'_> {
+    /// The domain that a cast names, and its base type.
+    pub(super) fn domain_named(&self, name: &ast::DataType) -> Option<(Arc<DomainType>, Field)> {
+        let may_be_one = matches!(name, ast::DataType::Custom(..)) && CatalogType::of_cast(name).is_none();
+        self.catalog.domain(&may_be_one.then(|| user_type(name))??)
+    }
+
+    /// The call that checks a value of the base type. Its body has a target for each of the domain's CHECK constraints.
+    pub(super) fn constrained(&mut self, value: Expr, domain: Arc<DomainType>, base: Field) -> Result<Expr> {
+        if self.nesting.is_in_domain {
+            return Err(SqlError::unsupported("casts to domains are not supported in the constraints of a domain"));
+        }
+        let conditions = domain.checks.iter().map(|(_, text)| parse_expression(text)).collect::<Result<Vec<_>>>()?;
+        let mut parameters = Parameters::default();
+        let mut inner = Binder::new(self.catalog, self.format, &mut parameters);
+        inner.nesting.is_in_domain = true;
+        let rows =
+            [Given { name: String::new(), columns: vec![Field { name: Domain::VALUE.to_owned(), ..base.clone() }] }];
+        let purpose = Purpose { clause: Clause::Check, ..Purpose::default() };
+        let body = inner.bind_values(&conditions.iter().collect::<Vec<_>>(), &rows, purpose);
+        let body = body.map_err(SqlError::without_place)?;
+        let of = Pattern::Exact(base.of.clone());
+        let function = Arc::new(Function {
+            name: domain.name.clone(),
+            schema: Some(domain.namespace.clone()),
+            kind: Kind::Scalar,
+            parameters: vec![Parameter { name: None, of: of.clone(), absent: Absent::Refused, is_variadic: false }],
+            result: of,
+            result_name: None,
+            returns_set: false,
+            volatility: body.targets.iter().map(Expr::volatility).fold(Volatility::Immutable, Volatility::max),
+            is_extension: false,
+            implementation: Implementation::Domain(domain),
+            description: "",
+        });
+        let place = value.place;
+        let call = Call { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
+        Ok(Expr { node: Node::Call(call), of: base.of, typmod: base.typmod, place })
+    }
+
+    /// The OID of the domain that `pg_typeof` names: that of a cast, or of a table's column.
+    pub(super) fn domain_of(&self, function: &Function, arguments: &[Expr]) -> Option<ScalarValue> {
+        let oid = match &arguments.first().filter(|_| function.special() == Some(Special::TypeOf))?.node {
+            Node::Call(call) if let Implementation::Domain(domain) = &call.function.implementation => domain.oid,
+            Node::Column(column) => {
+                let level = self.levels.iter().rev().nth(column.up)?;
+                let Source::Table { table, .. } = &level.query.relations.get(column.relation)?.source else {
+                    return None;
+                };
+                (*table.domains.get(column.position)?)?
+            }
+            _ => return None,
+        };
+        Some(oid.into())
+    }
+}

@@ -1,0 +1,229 @@
+//! CREATE and ALTER DOMAIN, and the objects that depend on a domain. A definition is checked as that of a table with
+//! one column.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::statement::CreateTable;
+use meridian_planner_syntax::statements::alter_table::TableAction;
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, renamed};
+use meridian_planner_syntax::statements::domains::types_in;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
+use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::sqlstate::{CHECK_VIOLATION, DUPLICATE_OBJECT, NOT_NULL_VIOLATION, UNDEFINED_OBJECT};
+use meridian_proto::table_lock::LockMode;
+use tokio_util::sync::CancellationToken;
+
+use super::constraints::default_name;
+use super::create_table::defined;
+use crate::session::Session;
+
+impl Session {
+    pub(crate) async fn new_domain(
+        &mut self,
+        name: &Name,
+        column: &CreateTable,
+        catalog: &StatementCatalog,
+    ) -> Result<Domain, SqlError> {
+        let plain = CreateTable { table: name.clone(), constraints: Vec::new(), ..column.clone() };
+        let (mut table, _) = defined(&plain, catalog.namespace_for_new(name)?, catalog)?;
+        for spec in &column.constraints {
+            self.add_check(&mut table, spec).await?;
+        }
+        self.domain_of(table, catalog)
+    }
+
+    pub(crate) async fn alter_domain(
+        &mut self,
+        object: &Object,
+        actions: &[TableAction],
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (ObjectKind::Domain(before), [action]) = (&object.kind, actions) else { return Ok(()) };
+        let empty = CreateTable { table: Name { schema: None, name: object.name.clone() }, ..CreateTable::default() };
+        let (mut table, _) = defined(&empty, object.namespace.clone(), catalog)?;
+        (table.schema.columns, table.constraints) = (vec![before.value.clone()], before.checks.clone());
+        match action {
+            TableAction::SetDefault { default, .. } => table.schema.columns[0].default.clone_from(default),
+            TableAction::SetNotNull { not_null, .. } => table.schema.columns[0].not_null = *not_null,
+            TableAction::AddConstraint(spec) => self.add_check(&mut table, spec).await?,
+            TableAction::DropConstraint { name, if_exists, .. } => match place_of(&table, name) {
+                Ok(place) => drop(table.constraints.remove(place)),
+                Err(missing) => return self.skip_if(*if_exists, missing),
+            },
+            TableAction::RenameConstraint { from, to } => {
+                let place = place_of(&table, from)?;
+                check_free(&table, to)?;
+                table.constraints[place].name.clone_from(to);
+            }
+            _ => {}
+        }
+        let after = self.domain_of(table, catalog)?;
+        if after.checks.len() > before.checks.len() || (after.value.not_null && !before.value.not_null) {
+            let check = after.checks.get(before.checks.len());
+            Box::pin(self.prove_for_columns(object.oid, check, catalog, cancel)).await?;
+        }
+        self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(after)), ..object.clone() })
+    }
+
+    async fn add_check(&mut self, table: &mut Table, spec: &ConstraintSpec) -> Result<(), SqlError> {
+        let SpecKind::Check(condition) = &spec.kind else { return Ok(()) };
+        let taken = table.constraints.iter().map(|check| check.name.as_str()).collect();
+        let name = spec.name.clone().unwrap_or_else(|| default_name(table, &[], "check", &taken));
+        check_free(table, &name)?;
+        let (oid, kind) = (self.allocate_oids(1).await?, ConstraintKind::Check(condition.clone()));
+        table.constraints.push(Constraint { oid, name, columns: Vec::new(), kind });
+        Ok(())
+    }
+
+    /// The domain that a table with one column stands for, if its expressions are valid.
+    fn domain_of(&self, mut table: Table, catalog: &StatementCatalog) -> Result<Domain, SqlError> {
+        self.define_expressions(&mut table, catalog)?;
+        let domains = catalog.domains();
+        for text in texts_of(&table) {
+            // Routines check their variables without a plan, which could not call a routine.
+            if calls_in(text).iter().any(|(_, name)| !catalog.routines(name).is_empty()) {
+                return Err(SqlError::unsupported("a domain cannot call the functions of users"));
+            }
+            if types_in(text).iter().any(|name| domains.by_name(name).is_some()) {
+                return Err(SqlError::unsupported("a domain cannot cast values to a domain"));
+            }
+        }
+        Ok(Domain { value: table.schema.columns.remove(0), checks: table.constraints })
+    }
+
+    /// Proves a new CHECK, or else NOT NULL, for all columns of a domain and of the domains over it.
+    async fn prove_for_columns(
+        &mut self,
+        oid: u32,
+        check: Option<&Constraint>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let domains = catalog.domains();
+        for stored in catalog.tables() {
+            let has_it = |domain: u32| domains.by_oid(domain).is_some_and(|of| of.lineage.contains(&oid));
+            for column in stored.schema.columns.iter().filter(|column| column.domain_oid().is_some_and(has_it)) {
+                self.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
+                self.lock_table(stored.id, None, cancel).await?;
+                let (table, _) = self.definition(stored.id).await?;
+                self.keep_table(table.clone())?;
+                let (proof, found) = match check {
+                    Some(check @ Constraint { kind: ConstraintKind::Check(text), .. }) => {
+                        let kind = ConstraintKind::Check(renamed(text, Domain::VALUE, &column.name)?);
+                        let proof = self.prove(&table, &Constraint { kind, ..check.clone() }, cancel).await;
+                        (proof, "values that violate the new constraint")
+                    }
+                    _ => (self.prove_not_null(&table, &column.name, cancel).await, "null values"),
+                };
+                proof.map_err(|error| {
+                    if ![CHECK_VIOLATION, NOT_NULL_VIOLATION].contains(&error.sqlstate.as_str()) {
+                        return error;
+                    }
+                    let message = format!("column \"{}\" of table \"{}\" contains {found}", column.name, table.name);
+                    SqlError::new(&error.sqlstate, message).about_column(&table, &column.name)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the domains over a type, and the views, defaults and checks that cast to it, or refuses.
+    pub(crate) async fn detach_type(
+        &mut self,
+        object: &Object,
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let mut domains = catalog.objects();
+        domains.retain(
+            |of| matches!(&of.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
+        );
+        domains.iter().try_for_each(|domain| self.cascade_to(cascade, what, &format!("type {}", domain.name)))?;
+        self.remove_objects(&domains, true, cancel).await?;
+        self.remove_views(views_casting(object, &catalog), what, cascade, cancel).await?;
+        let casts = |text: &str| casts_to(text, object, &catalog);
+        for table in catalog.tables() {
+            for column in table.schema.columns.iter().filter(|column| column.user_type() != Some(object.oid)) {
+                let user = format!("column {} of table {}", column.name, table.name);
+                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if casts(text)) {
+                    self.cascade_to(cascade, what, &user)?;
+                    self.drop_column(table.id, &column.name, true, cancel).await?;
+                    self.store_columns(table.id, cancel).await?;
+                } else if column.default.as_deref().is_some_and(casts) {
+                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
+                    self.set_default(table.id, &column.name, None).await?;
+                }
+            }
+            for check in
+                table.constraints.iter().filter(|of| matches!(&of.kind, ConstraintKind::Check(text) if casts(text)))
+            {
+                self.cascade_to(cascade, what, &format!("constraint {} on table {}", check.name, table.name))?;
+                self.forget_constraint(table.id, &check.name).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a new name for a domain whose old one a stored text has.
+pub(crate) fn check_renamable(domain: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let path = qualified(&domain.namespace, &domain.name);
+    let in_routine = |of: &Arc<Object>| matches!(&of.kind, ObjectKind::Routine(of) if of.definition.contains(&path));
+    let in_table = |table: &Arc<Table>| texts_of(table).any(|text| casts_to(text, domain, catalog));
+    if views_casting(domain, catalog).is_empty()
+        && !catalog.objects().iter().any(in_routine)
+        && !catalog.tables().iter().any(in_table)
+    {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("cannot rename a domain that a view, a routine or an expression of a table names"))
+}
+
+fn views_casting(object: &Object, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+    let mut views = catalog.objects();
+    views.retain(|of| matches!(&of.kind, ObjectKind::View(view) if casts_to(&view.query, object, catalog)));
+    views
+}
+
+fn casts_to(text: &str, object: &Object, catalog: &StatementCatalog) -> bool {
+    types_in(text)
+        .iter()
+        .any(|name| name.name == object.name && catalog.object(name).is_some_and(|of| of.oid == object.oid))
+}
+
+/// The defaults, checks and generated columns of a table.
+fn texts_of(table: &Table) -> impl Iterator<Item = &String> {
+    let defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
+    let checks = table
+        .constraints
+        .iter()
+        .filter_map(|of| if let ConstraintKind::Check(text) = &of.kind { Some(text) } else { None });
+    let stored = table
+        .generated
+        .iter()
+        .filter_map(|of| if let GeneratedKind::Stored(text) = &of.kind { Some(text) } else { None });
+    defaults.chain(checks).chain(stored)
+}
+
+fn place_of(domain: &Table, name: &str) -> Result<usize, SqlError> {
+    let message = || format!("constraint \"{name}\" of domain \"{}\" does not exist", domain.name);
+    domain
+        .constraints
+        .iter()
+        .position(|check| check.name == name)
+        .ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, message()))
+}
+
+fn check_free(domain: &Table, name: &str) -> Result<(), SqlError> {
+    let message = || format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name);
+    place_of(domain, name).map_or(Ok(()), |_| Err(SqlError::new(DUPLICATE_OBJECT, message())))
+}

@@ -1,0 +1,76 @@
+//! Parses CREATE and ALTER DOMAIN. A domain is defined and changed as a column is, so the rest of each statement is
+//! read as that of a table with one column.
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::tokenizer::{Span, Token, TokenWithSpan};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::object::Domain;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+
+use super::alter_table::{TableAction, alter_table};
+use super::columns::create_table;
+use super::constraints::SpecKind;
+use crate::name::Name;
+use crate::statement::{CreateObject, NewObject, ObjectChange, Statement};
+use crate::tokens::{Cursor, tokenize};
+use crate::trees::parse_sql;
+
+/// `CREATE DOMAIN name [AS] type [DEFAULT value] [NOT NULL] [[CONSTRAINT name] CHECK (condition)]...`
+pub(crate) fn create_domain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let (schema, name) = cursor.qualified()?;
+    let _ = cursor.eat_word("as");
+    let ast::Statement::CreateTable(table) = within(cursor, &format!("CREATE TABLE t (\"{}\"", Domain::VALUE), ")")?
+    else {
+        return Err(cursor.error());
+    };
+    let table = create_table(&table)?;
+    let has_only_checks = table.constraints.iter().all(|spec| matches!(spec.kind, SpecKind::Check(_)));
+    if table.columns.len() != 1 || !table.sequences.is_empty() || !table.generated.is_empty() || !has_only_checks {
+        return Err(SqlError::new(SYNTAX_ERROR, "a domain can only have DEFAULT, NOT NULL and CHECK"));
+    }
+    let (name, kind) = (Name { schema, name }, NewObject::Domain(Box::new(table)));
+    Ok(Statement::CreateObject(CreateObject { name, kind, replaces: false, if_not_exists: false }.into()))
+}
+
+/// The action of ALTER DOMAIN on the default or the constraints.
+pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+    use TableAction::{AddConstraint, DropConstraint, RenameConstraint, SetDefault, SetNotNull};
+    let is_on_value = cursor.is_word_at(1, "default") || cursor.is_word_at(1, "not");
+    let head = if is_on_value { format!("ALTER TABLE t ALTER \"{}\"", Domain::VALUE) } else { "ALTER TABLE t".into() };
+    let unsupported = || SqlError::unsupported("this form of ALTER DOMAIN is not supported");
+    if cursor.is_word_at(1, "schema") {
+        return Err(unsupported());
+    }
+    let ast::Statement::AlterTable(alter) = within(cursor, &head, "")? else { return Err(cursor.error()) };
+    let actions = alter_table(alter)?.actions;
+    cursor.skip(cursor.rest().len());
+    match actions.as_slice() {
+        [] | [SetDefault { .. } | SetNotNull { .. } | DropConstraint { .. } | RenameConstraint { .. }] => {}
+        [AddConstraint(spec)] if matches!(spec.kind, SpecKind::Check(_)) => {}
+        _ => return Err(unsupported()),
+    }
+    Ok(ObjectChange::Domain(actions))
+}
+
+/// Parses the rest of a statement between two texts.
+fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
+    let added = |text| {
+        let tokens = tokenize(text)?.into_iter().map(|token| TokenWithSpan::new(token.token, Span::empty()));
+        Ok::<_, SqlError>(tokens.collect::<Vec<_>>())
+    };
+    parse_sql(cursor.text, &[&added(before)?, cursor.rest(), &added(after)?].concat())
+}
+
+/// The names of the types in the casts of a stored text, and perhaps some aliases.
+#[must_use]
+pub fn types_in(text: &str) -> Vec<Name> {
+    let tokens = tokenize(text).unwrap_or_default();
+    let name_after = |at: usize| {
+        let mut cursor = Cursor::new(text, &tokens[at..]);
+        let is_short = cursor.eat(&Token::DoubleColon);
+        let (schema, name) = (is_short || cursor.eat_word("as")).then(|| cursor.qualified().ok()).flatten()?;
+        (is_short || cursor.eat(&Token::RParen)).then_some(Name { schema, name })
+    };
+    (0..tokens.len()).filter_map(name_after).collect()
+}

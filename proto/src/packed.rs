@@ -1,0 +1,101 @@
+//! Types whose values are packed into byte strings: network addresses, times with a zone, and ranges.
+//!
+//! The bytes sort as the values do, and equal values have equal bytes. Pages, zone maps, hashes, sorts and joins
+//! therefore treat them as bytea. The one exception is `numrange`, which is compared by [`range::key`].
+//!
+//! The bytes are stored, so their layouts may never change.
+
+pub mod network;
+pub mod range;
+pub mod zoned_time;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Packed {
+    Inet,
+    Cidr,
+    Timetz,
+    Int4Range,
+    Int8Range,
+    NumRange,
+    TsRange,
+    TstzRange,
+    DateRange,
+}
+
+/// Each type with the name that `format_type` returns, its OID, and the OID of its arrays.
+const ENTRIES: [(Packed, &str, u32, u32); 9] = [
+    (Packed::Inet, "inet", 869, 1041),
+    (Packed::Cidr, "cidr", 650, 651),
+    (Packed::Timetz, "time with time zone", 1266, 1270),
+    (Packed::Int4Range, "int4range", 3904, 3905),
+    (Packed::Int8Range, "int8range", 3926, 3927),
+    (Packed::NumRange, "numrange", 3906, 3907),
+    (Packed::TsRange, "tsrange", 3908, 3909),
+    (Packed::TstzRange, "tstzrange", 3910, 3911),
+    (Packed::DateRange, "daterange", 3912, 3913),
+];
+
+impl Packed {
+    pub fn all() -> impl Iterator<Item = Self> {
+        ENTRIES.iter().map(|(packed, ..)| *packed)
+    }
+
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        if name == "timetz" { Some(Self::Timetz) } else { Self::all().find(|packed| packed.name() == name) }
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ENTRIES[self as usize].1
+    }
+
+    #[must_use]
+    pub fn oid(self) -> u32 {
+        ENTRIES[self as usize].2
+    }
+
+    #[must_use]
+    pub fn array_oid(self) -> u32 {
+        ENTRIES[self as usize].3
+    }
+}
+
+/// An integer as bytes that sort as it does.
+fn sorted_bytes(number: i64) -> [u8; 8] {
+    (number ^ i64::MIN).to_be_bytes()
+}
+
+fn of_sorted_bytes(bytes: [u8; 8]) -> i64 {
+    i64::from_be_bytes(bytes) ^ i64::MIN
+}
+
+#[cfg(test)]
+mod tests {
+    use super::network::Network;
+    use super::range::{Point, Range};
+    use super::zoned_time::ZonedTime;
+    use super::*;
+
+    #[test]
+    fn each_type_has_its_own_entry() {
+        for packed in Packed::all() {
+            assert_eq!(Packed::parse(packed.name()), Some(packed));
+        }
+    }
+
+    #[test]
+    fn the_stored_bytes_never_change() {
+        let network = Network { is_v6: false, address: 0x0a01_0203, bits: 8 };
+        assert_eq!(network.encode(), [4, 10, 0, 0, 0, 8, 10, 1, 2, 3]);
+        assert_eq!(Network::decode(&network.encode()), Some(network));
+
+        let time = ZonedTime { local_us: 1_000_002, east_s: 1 };
+        assert_eq!(time.encode(), [128, 0, 0, 0, 0, 0, 0, 2, 127, 255, 255, 255]);
+        assert_eq!(ZonedTime::decode(&time.encode()), Some(time));
+
+        let range = Range::try_new((Some(Point::Whole(5)), true), (None, false), None).unwrap();
+        assert_eq!(range.encode(), [1, 128, 0, 0, 0, 0, 0, 0, 5, 1, 3]);
+        assert_eq!(Range::decode(&range.encode()), Some(range));
+    }
+}
