@@ -1,6 +1,6 @@
 //! The bridge between tokio and the shards: the only file that knows both runtimes.
 //!
-//! A shard is a thread with a glommio executor, pinned to a core. The state that it owns (`S`) never leaves it.
+//! A shard is a thread with a glommio executor. The state that it owns (`S`) never leaves it.
 //! Requests arrive through one bounded inbox as closures over `S`, and each runs as a task of its own. Answers return
 //! through oneshot channels. A request that panics gets an error as its answer. A thread that panics ends the process,
 //! since its state is lost.
@@ -131,12 +131,12 @@ impl<T> Future for Answer<T> {
     }
 }
 
-/// Starts a shard's thread. `open` runs on it first and creates the state that the shard owns.
+/// Starts the thread of one of `shard_count` shards. `open` runs on it first and creates the state that the shard owns.
 ///
 /// # Errors
 /// The error of `open`, or the reason why there is no executor. Call `probe_io_uring` first: without io_uring, creating
 /// an executor panics.
-pub async fn start_shard<S, R, O, Fut>(shard: ShardId, open: O) -> Result<(ShardHandle<S>, R), String>
+pub async fn start_shard<S, R, O, Fut>(shard: ShardId, shard_count: u16, open: O) -> Result<(ShardHandle<S>, R), String>
 where
     S: Clone + 'static,
     R: Send + 'static,
@@ -146,11 +146,14 @@ where
     let (inbox, messages) =
         flume::bounded(MAILBOX_MESSAGES_MAX + SCANS_MAX + REPLICATION_MESSAGES_MAX + CONTROL_MESSAGES_MAX);
     let (opened, opening) = oneshot::channel();
+    let granted = std::thread::available_parallelism().map_or(0, usize::from);
+    let placement =
+        pick_core(shard, shard_count, &allowed_cores(), granted).map_or(Placement::Unbound, Placement::Fixed);
     let thread = std::thread::Builder::new()
         .name(format!("shard-{shard}"))
         .stack_size(STACK_BYTES)
         .spawn(move || {
-            let run = AssertUnwindSafe(|| run_executor(shard, open, messages, opened));
+            let run = AssertUnwindSafe(|| run_executor(shard, placement, open, messages, opened));
             if let Err(panic) = catch_unwind(run) {
                 let reason = panic_message(panic.as_ref());
                 end_process(&format!("shard {shard} panicked: {reason}"));
@@ -337,6 +340,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
 /// The main function of a shard's thread.
 fn run_executor<S, R, O, Fut>(
     shard: ShardId,
+    placement: Placement,
     open: O,
     messages: flume::Receiver<Message<S>>,
     opened: oneshot::Sender<Result<R, String>>,
@@ -346,7 +350,7 @@ fn run_executor<S, R, O, Fut>(
     O: FnOnce() -> Fut + Send + 'static,
     Fut: Future<Output = Result<(S, R), String>> + 'static,
 {
-    let executor = LocalExecutorBuilder::new(placement(shard))
+    let executor = LocalExecutorBuilder::new(placement)
         .name("shard")
         .io_memory(IO_MEMORY_BYTES)
         .preempt_timer(pace::PREEMPT_TIMER)
@@ -420,13 +424,11 @@ async fn live<S, R, O, Fut>(
     }
 }
 
-/// Pins shard n to the n-th core that this process may use. With more shards than cores it starts again at the first.
-fn placement(shard: ShardId) -> Placement {
-    let cores = allowed_cores();
-    match cores.get(usize::from(shard.0) % cores.len().max(1)) {
-        Some(core) => Placement::Fixed(*core),
-        None => Placement::Unbound,
-    }
+/// The core to pin a shard to. A node with fewer shards than `allowed` cores, or with a quota of fewer `granted` ones,
+/// may share its host. All such nodes would crowd the first cores, so only a node with a core for each shard pins.
+fn pick_core(shard: ShardId, shard_count: u16, allowed: &[usize], granted: usize) -> Option<usize> {
+    let owns_cores = usize::from(shard_count) == allowed.len() && granted >= allowed.len();
+    allowed.get(usize::from(shard.0)).copied().filter(|_| owns_cores)
 }
 
 /// Cores of this process's affinity mask. A container may be allowed only some of the machine's cores.
@@ -473,7 +475,7 @@ mod tests {
     use super::*;
 
     async fn counter() -> ShardHandle<Rc<Cell<u64>>> {
-        start_shard(ShardId(0), || async { Ok((Rc::new(Cell::new(0)), ())) }).await.unwrap().0
+        start_shard(ShardId(0), 1, || async { Ok((Rc::new(Cell::new(0)), ())) }).await.unwrap().0
     }
 
     async fn stop(handle: &ShardHandle<Rc<Cell<u64>>>) {
@@ -612,7 +614,13 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_that_cannot_open_says_why() {
         let open = || async { Err::<(Rc<Cell<u64>>, ()), _>("no such folder".to_owned()) };
-        let error = start_shard(ShardId(0), open).await.err().unwrap();
+        let error = start_shard(ShardId(0), 1, open).await.err().unwrap();
         assert_eq!(error, "no such folder");
+    }
+
+    #[test]
+    fn shards_are_pinned_only_with_a_whole_core_for_each_and_none_to_spare() {
+        let core = |shard_count, granted| pick_core(ShardId(1), shard_count, &[4, 6, 7], granted);
+        assert_eq!([core(3, 3), core(2, 3), core(4, 3), core(3, 2)], [Some(6), None, None, None]);
     }
 }

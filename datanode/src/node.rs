@@ -410,7 +410,7 @@ async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Started, 
         let shard_options = ShardOptions { open_files_max, ..shard_options(options, ShardId(shard)) };
         async move {
             let open = move || async move { Shard::open(shard_options).await.map_err(open_failure) };
-            let (handle, report) = start_shard(ShardId(shard), open).await.map_err(DataNodeError::Shard)?;
+            let (handle, report) = start_shard(ShardId(shard), count, open).await.map_err(DataNodeError::Shard)?;
             info!(shard, ?report, "shard opened");
             end_with(&handle).await?;
             Ok::<_, DataNodeError>((handle, report.cut.is_some()))

@@ -140,7 +140,7 @@ impl Catalog {
         let group = &self.groups[&table.group];
         let copies = usize::from(group.replication_factor);
         let mut nodes = Vec::with_capacity(copies);
-        self.add_copies(group, &mut nodes, copies, &preferred_nodes(group, table, cell));
+        self.add_copies(group, &mut nodes, copies, &preferred_nodes(group, table, cell, self.places_by_shard()));
         if nodes.is_empty() {
             let leads =
                 |node| self.chunks_on(node).filter(|of| of.primary == node && of.state == ChunkState::Active).count();
@@ -156,13 +156,17 @@ impl Catalog {
 }
 
 /// Nodes for a new chunk, best first.
-fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell) -> Vec<NodeId> {
+fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell, mixes_partners: bool) -> Vec<NodeId> {
     let mut nodes = group.slots[cell.slot.0 as usize].clone();
     if is_rotating(group) && !nodes.is_empty() {
         // Successive intervals start on successive nodes. The group's id shifts the first node, so that tables differ
         // in it.
-        let turn = (interval_number(table, cell) + i128::from(group.id.0)).rem_euclid(nodes.len() as i128);
-        nodes.rotate_left(turn as usize);
+        let (turn, count) = (interval_number(table, cell) + i128::from(group.id.0), nodes.len() as i128);
+        nodes.rotate_left(turn.rem_euclid(count) as usize);
+        if mixes_partners && count > 1 {
+            // Each round over the nodes has other backups, so that all nodes share a repair.
+            nodes[1..].rotate_left(turn.div_euclid(count).rem_euclid(count - 1) as usize);
+        }
     }
     nodes
 }

@@ -4,19 +4,39 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Node, NodeRole, NodeState, PlacementGroup, Table};
+use meridian_proto::command::Command;
+use meridian_proto::slot::shard_of;
 use meridian_proto::{GroupId, NodeId, Slot, TableId};
 
 use super::Catalog;
 use super::hypertables::hash_class;
-use crate::placement::{Candidate, Placement, Problem, place};
+use crate::placement::{Candidate, Placement, Problem, by_node, place};
 
 /// Prefix of the key of a rotating group. Such a group has one slot, which lists every node; its chunks start on the
 /// nodes in turn.
 const ROTATING: &str = "time";
 /// Prefix of the key of a reference table's group.
 const REFERENCE: &str = "reference";
+/// The setting that names the rule by which log entries place slots and chunks. Without it they follow [`by_node`].
+const RULE: &str = "meridian.placement";
+/// The value of [`RULE`] for [`place`].
+const BY_SHARD: &str = "by shard";
+
+/// Number of slots that each shard of each node leads.
+pub(super) struct Loads(BTreeMap<NodeId, Vec<u64>>);
 
 impl Catalog {
+    /// The command after which log entries place by shard. Earlier entries keep their results in every replay.
+    #[must_use]
+    pub fn place_by_shard() -> Command {
+        Command::SetSetting { name: RULE.to_owned(), value: Some(BY_SHARD.to_owned()) }
+    }
+
+    #[must_use]
+    pub fn places_by_shard(&self) -> bool {
+        self.setting(RULE) == Some(BY_SHARD)
+    }
+
     pub(super) fn create_reference_group(&mut self, table: TableId) -> GroupId {
         self.create_group(format!("{REFERENCE}({table})"), self.reference_factor(), 1)
     }
@@ -115,7 +135,7 @@ impl Catalog {
         }
     }
 
-    /// Logs of earlier releases are replayed through this function. Its result for one copy must never change.
+    /// Logs of earlier releases are replayed through this function. Its result under a rule must never change.
     pub(super) fn place_group(&self, group: &PlacementGroup, may_move: bool) -> Placement {
         let eligible: Vec<&Node> = self.data_nodes().filter(|node| stays(group, node)).collect();
         if is_rotating(group) {
@@ -124,24 +144,23 @@ impl Catalog {
         // A node that is down keeps its slots. It gets no new ones while other nodes are alive.
         let holds = |node: &Node| group.slots.iter().any(|slot| slot.contains(&node.id));
         let nobody_lives = eligible.iter().all(|node| node.state != NodeState::Live);
-        let loads = self.slots_per_node(Some(group.id));
+        let loads = self.loads(Some(group.id));
         let nodes = eligible
             .into_iter()
             .filter(|node| nobody_lives || node.state == NodeState::Live || (!may_move && holds(node)));
-        let candidates = candidates(nodes, &loads, |node| is_willing(group, node));
+        let candidates = candidates(group, nodes, &loads, |node| is_willing(group, node));
         let copies = usize::from(group.replication_factor);
-        place(&Problem { candidates, slot_count: group.slots.len(), copies, may_move }, &group.slots)
+        let rule = if self.places_by_shard() { place } else { by_node::place };
+        rule(&Problem { candidates, slot_count: group.slots.len(), copies, may_move }, &group.slots)
     }
 
-    /// Number of slots that each node leads in groups other than `except`.
-    pub(super) fn slots_per_node(&self, except: Option<GroupId>) -> BTreeMap<NodeId, u64> {
-        let mut counts = BTreeMap::new();
+    /// The loads from groups other than `except`.
+    pub(super) fn loads(&self, except: Option<GroupId>) -> Loads {
+        let mut loads = Loads(self.data_nodes().map(|node| (node.id, vec![0; node.shards.max(1).into()])).collect());
         for group in self.groups.values().filter(|group| Some(group.id) != except && !is_rotating(group)) {
-            for primary in group.slots.iter().filter_map(|nodes| nodes.first()) {
-                *counts.entry(*primary).or_default() += 1;
-            }
+            loads.add(group, &group.slots);
         }
-        counts
+        loads
     }
 
     /// Adds the first of the `offered` nodes that accept chunks until there are `copies`. Other zones go first.
@@ -183,6 +202,25 @@ impl Catalog {
     }
 }
 
+impl Loads {
+    pub(super) fn add(&mut self, group: &PlacementGroup, slots: &Placement) {
+        for (nodes, slot) in slots.iter().zip(0..) {
+            if let Some(shards) = nodes.first().and_then(|primary| self.0.get_mut(primary)) {
+                let shard = shard_of(group.origin, Slot(slot), 0, shards.len() as u16);
+                shards[usize::from(shard.0)] += 1;
+            }
+        }
+    }
+
+    /// The loads of a node's shards in the order of the group's slots.
+    fn of(&self, group: &PlacementGroup, node: NodeId) -> Vec<u64> {
+        let mut shards = self.0[&node].clone();
+        let first = shard_of(group.origin, Slot(0), 0, shards.len() as u16);
+        shards.rotate_left(first.0.into());
+        shards
+    }
+}
+
 /// Whether the group's chunks may stay on a node.
 pub(super) fn stays(group: &PlacementGroup, node: &Node) -> bool {
     node.state != NodeState::Draining && !node.standing.is_draining && group.is_attached(node.id)
@@ -200,17 +238,20 @@ pub(super) fn accepts(group: &PlacementGroup, node: &Node) -> bool {
 }
 
 pub(super) fn candidates<'a>(
+    group: &PlacementGroup,
     nodes: impl Iterator<Item = &'a Node>,
-    loads: &BTreeMap<NodeId, u64>,
+    loads: &Loads,
     is_open: impl Fn(&Node) -> bool,
 ) -> Vec<Candidate> {
     let mut zones = BTreeMap::new();
     let candidate = |node: &'a Node| {
         let (zone, next) = (node.standing.zone.as_str(), zones.len());
+        let shard_loads = loads.of(group, node.id);
         Candidate {
             node: node.id,
             weight: u32::from(node.shards),
-            load: loads.get(&node.id).copied().unwrap_or(0),
+            load: shard_loads.iter().sum(),
+            shard_loads,
             zone: (!zone.is_empty()).then(|| *zones.entry(zone).or_insert(next)),
             is_open: is_open(node),
         }

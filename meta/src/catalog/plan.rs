@@ -14,7 +14,7 @@ use meridian_proto::wire::MoveState;
 use meridian_proto::{ChunkId, Epoch, GroupId, NodeId};
 
 use super::Catalog;
-use super::groups::{accepts, candidates, is_reference, is_rotating, stays};
+use super::groups::{Loads, accepts, candidates, is_reference, is_rotating, stays};
 use crate::failover;
 use crate::placement::{Placement, Problem, place};
 
@@ -110,8 +110,7 @@ impl Catalog {
         for chunk in self.chunks.values() {
             chunks.entry(self.tables[&chunk.table].group).or_default().push(chunk);
         }
-        let mut planner =
-            Planner { catalog: self, heard, may_balance, loads: self.slots_per_node(None), plan: Plan::default() };
+        let mut planner = Planner { catalog: self, heard, may_balance, loads: self.loads(None), plan: Plan::default() };
         for group in self.groups.values() {
             planner.plan_group(group, &chunks.remove(&group.id).unwrap_or_default());
         }
@@ -125,8 +124,7 @@ struct Planner<'a> {
     catalog: &'a Catalog,
     heard: &'a Heard,
     may_balance: bool,
-    /// Number of slots that each node leads.
-    loads: BTreeMap<NodeId, u64>,
+    loads: Loads,
     plan: Plan,
 }
 
@@ -156,7 +154,7 @@ impl Planner<'_> {
         }
         if slots != group.slots {
             // Without this, all reference tables of a drained node would go to the same one.
-            slots.iter().filter_map(|nodes| nodes.first()).for_each(|node| *self.loads.entry(*node).or_default() += 1);
+            self.loads.add(group, &slots);
             self.plan.slots.push((group.id, slots));
         }
     }
@@ -168,7 +166,7 @@ impl Planner<'_> {
             .data_nodes()
             .filter(|node| accepts(group, node) || (keeps(group, node) && holders.contains(&node.id)));
         Problem {
-            candidates: candidates(nodes, &self.loads, |node| accepts(group, node)),
+            candidates: candidates(group, nodes, &self.loads, |node| accepts(group, node)),
             slot_count: current.len(),
             copies: group.replication_factor.into(),
             may_move: self.may_balance,

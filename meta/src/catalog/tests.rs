@@ -24,6 +24,13 @@ pub(super) struct Lab {
 impl Lab {
     /// A catalog with `data_nodes` live data nodes (dn1, dn2, ...) of two shards each.
     pub fn new(data_nodes: u64) -> Self {
+        let mut lab = Self::of_earlier_release(data_nodes);
+        lab.ok(Catalog::place_by_shard());
+        lab
+    }
+
+    /// Such a catalog from a log that places by node.
+    pub fn of_earlier_release(data_nodes: u64) -> Self {
         let mut lab = Self { catalog: Catalog::default(), index: 0 };
         for node in 1..=data_nodes {
             lab.add_data_node(node);
@@ -675,7 +682,7 @@ fn every_seed_keeps_the_promises_and_gives_equal_members() {
     for seed in 0..40 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut lab = Lab::new(0);
-        let mut other = Catalog::default();
+        let mut other = lab.catalog.clone();
         for _ in 0..150 {
             let command = random_command(&mut random);
             let outcome = lab.apply(command.clone());

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info};
 
 use super::{Observed, TICK, attempt};
+use crate::catalog::Catalog;
 use crate::catalog::plan::Heard;
 use crate::raft::Group;
 
@@ -29,6 +30,9 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
         if group.leadership().is_none() || group.is_resting() {
             steering = Steering::default();
             continue;
+        }
+        if !group.read(|state| state.catalog.places_by_shard()) {
+            attempt(group, Catalog::place_by_shard()).await;
         }
         let nodes: Vec<Arc<Node>> = group.read(|state| state.catalog.nodes().cloned().collect());
         let (heard, changes) = steering.listen(&nodes, observed, repair_after);

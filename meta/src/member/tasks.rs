@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 use super::{MemberOptions, Shared};
-use crate::catalog::Proposal;
+use crate::catalog::{Catalog, Proposal};
 use crate::error::MetaError;
 use crate::identity::{Identity, Stage};
 use crate::leader::{self, Heartbeat};
@@ -109,8 +109,9 @@ impl Shared {
                 name: REPLICATION_FACTOR_DEFAULT.to_owned(),
                 value: Some(replication_factor.to_string()),
             };
-            // Both commands are one entry. So if the catalog knows the founder, it also has the setting.
-            match propose(group, Command::Batch(vec![Command::JoinNode(self.join_command()), setting])).await? {
+            // The commands are one entry. So if the catalog knows the founder, it also has the settings.
+            let commands = vec![Command::JoinNode(self.join_command()), setting, Catalog::place_by_shard()];
+            match propose(group, Command::Batch(commands)).await? {
                 Reply::Batch(replies) if replies.first() == Some(&Reply::Node(identity.node)) => {}
                 reply => return Err(Refusal::Protocol(format!("the founder's join came to {reply:?}"))),
             }

@@ -4,6 +4,8 @@
 // covers function: move_chunk, copy_chunk, cleanup_copy_chunk_operation
 // covers view: timescaledb_experimental.chunk_replication_status, timescaledb_information.data_nodes
 
+use std::collections::BTreeSet;
+
 use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, Node, NodeSpec, Output, Sql, meridian};
@@ -45,6 +47,28 @@ async fn chunk_on(sql: &Sql, node: &str) -> String {
 
 async fn wait_for_state(sql: &Sql, node: &str, state: &str) {
     sql.wait_for(&format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{node}'"), &[state]).await;
+}
+
+#[tokio::test]
+async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
+    let mut cluster = Cluster::start(1, 0);
+    cluster.add_data_with_shards("dn1", 2, &[]);
+    cluster.add_data_with_shards("dn2", 2, &[]);
+    cluster.wait_ready();
+    assert_eq!(command(&cluster, "rebalance --pause").code, Some(0));
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
+    sql.run("SELECT create_distributed_hypertable('t', 'time', 'device')").await;
+    sql.run("INSERT INTO t SELECT 1, generate_series(1, 1000)").await;
+    sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
+    sql.run("SELECT compress_chunk(show_chunks) FROM show_chunks('t')").await;
+    let chunks_in = |node: &Node, shard: &str| {
+        let segments = files(&node.folder().join("data").join(shard), ".seg");
+        segments.iter().map(|segment| segment.parent()).collect::<BTreeSet<_>>().len()
+    };
+    let counts: Vec<_> = cluster.data.iter().map(|node| ["shard-0", "shard-1"].map(|of| chunks_in(node, of))).collect();
+    assert_eq!(counts, [[4, 4], [4, 4]]);
+    assert_eq!(command(&cluster, "rebalance --plan --json").json()["count"], 0);
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@
 use meridian_proto::command::{Command, CreateHypertable, Reply};
 use meridian_proto::placement::{MoveChunk, NodeChange, TableChange};
 use meridian_proto::replicas::{LogEnd, Proposal};
-use meridian_proto::{Lsn, wire};
+use meridian_proto::slot::shard_of;
+use meridian_proto::{Lsn, TimeUs, wire};
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -96,6 +97,63 @@ impl Lab {
     fn copies_on(&self, node: NodeId) -> usize {
         self.catalog.chunks_on(node).count()
     }
+
+    /// Numbers of the chunks that the shards lead, without the idle shards.
+    fn led_by_shards(&self) -> Vec<usize> {
+        let mut counts = BTreeMap::new();
+        for chunk in self.catalog.chunks() {
+            let origin = self.catalog.groups[&self.catalog.tables[&chunk.table].group].origin;
+            *counts.entry((chunk.primary, shard_of(origin, chunk.slot, chunk.shard_turn, 2))).or_default() += 1;
+        }
+        counts.into_values().collect()
+    }
+
+    fn homes(&self) -> Vec<Vec<u64>> {
+        self.catalog.chunks().map(|chunk| chunk.wanted.iter().map(|node| node.0).collect()).collect()
+    }
+}
+
+#[test]
+fn a_new_table_uses_all_shards_without_a_move() {
+    for factor in 1..=3 {
+        let lab = Lab::new(4).with("cpu", factor, 32, 1);
+        assert_eq!(lab.led_by_shards(), [4; 8]);
+        assert_eq!(lab.plan().into_commands(), []);
+    }
+}
+
+#[test]
+fn plain_tables_use_all_shards() {
+    let mut lab = Lab::new(2);
+    for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        lab.ok(create_table(name));
+        lab.allocate(&[(name, 0, TimeUs::NEG_INFINITY.0)]);
+    }
+    assert_eq!(lab.led_by_shards(), [2; 4]);
+}
+
+#[test]
+fn intervals_without_a_space_key_pair_all_nodes() {
+    let lab = Lab::new(5).with("log", 2, 1, 20);
+    assert_eq!(lab.homes().into_iter().collect::<BTreeSet<_>>().len(), 5 * 4);
+    assert_eq!(lab.led_by_shards(), [2; 10]);
+    assert_eq!(lab.plan().into_commands(), []);
+}
+
+#[test]
+fn logs_of_earlier_releases_give_their_chunks_the_same_nodes() {
+    let homes = |nodes, factor, slots, weeks| Lab::of_earlier_release(nodes).with("cpu", factor, slots, weeks).homes();
+    assert_eq!(homes(2, 1, 4, 1), [[1], [2], [1], [2]]);
+    assert_eq!(homes(3, 2, 6, 1), [[1, 2], [2, 3], [3, 1], [1, 2], [2, 3], [3, 1]]);
+    assert_eq!(homes(3, 2, 1, 6), [[3, 1], [1, 2], [2, 3], [3, 1], [1, 2], [2, 3]]);
+}
+
+#[test]
+fn a_cluster_of_an_earlier_release_reaches_all_shards_by_moves() {
+    let mut lab = Lab::of_earlier_release(2).with("cpu", 1, 16, 1);
+    assert_eq!((lab.led_by_shards(), lab.plan().moves.len()), (vec![8; 2], 8));
+    lab.settle();
+    assert_eq!(lab.led_by_shards(), [4; 4]);
 }
 
 #[test]
