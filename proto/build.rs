@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/meridian/v1/datanode.proto",
         "proto/meridian/v1/replication.proto",
         "proto/meridian/v1/sessions.proto",
+        "proto/meridian/v1/recovery.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()

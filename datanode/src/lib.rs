@@ -10,6 +10,7 @@
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
+//! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -21,6 +22,8 @@ mod gates;
 mod readers;
 pub mod identity;
 mod seen;
+mod stored_view;
+mod recovery;
 mod lineage;
 mod replica_roles;
 mod floor;
@@ -49,4 +52,5 @@ mod settle;
 pub use node::{DataNode, DataNodeError, DataNodeOptions, SCAN_BYTES_MAX_DEFAULT};
 pub use orders::HEARTBEAT;
 pub use probe::probe_io_uring;
+pub use recovery::RecoveryService;
 pub use replication::ReplicationOptions;

@@ -21,11 +21,15 @@ use tracing::{debug, error, warn};
 use crate::bridge::{Lane, ShardHandle};
 use crate::identity::IdentityError;
 use crate::seen::{Seen, SeenFile};
+use crate::stored_view::ViewFile;
 
 /// Longest wait for one answer of the meta group. It is longer than an election.
 const ASK_WAIT: Duration = Duration::from_secs(5);
 /// Pause before a question is repeated.
 const ASK_PAUSE: Duration = Duration::from_millis(100);
+
+/// Pause before a view that could not be stored is written again. Each attempt writes the whole catalog.
+const STORE_AGAIN: Duration = Duration::from_secs(5);
 
 /// The reason why a node cannot go on, once there is one.
 pub type Failures = Arc<watch::Sender<Option<String>>>;
@@ -39,10 +43,10 @@ pub struct Lineage {
 impl Lineage {
     /// Follows `source` from the catalog `seen`, which is the one in the folder.
     pub fn start(source: &CatalogWatch, folder: &Path, seen: Seen, failures: Failures) -> Result<Self, IdentityError> {
-        let (file, source) = (SeenFile::open(folder)?, source.subscribe());
+        let (files, source) = ((SeenFile::open(folder)?, ViewFile::new(folder)), source.subscribe());
         let (accepted, views) = watch::channel(Arc::default());
         let task = tokio::spawn(async move {
-            let reason = relay(source, &accepted, file, seen).await;
+            let reason = relay(source, &accepted, files, seen).await;
             failures.send_replace(Some(reason));
             // Other tasks would end with the views, and give their own reasons.
             accepted.closed().await;
@@ -61,11 +65,17 @@ impl Drop for Lineage {
 async fn relay(
     mut source: watch::Receiver<Arc<CatalogView>>,
     accepted: &watch::Sender<Arc<CatalogView>>,
-    mut file: SeenFile,
+    (mut file, mut stored): (SeenFile, ViewFile),
     mut seen: Seen,
 ) -> String {
     source.mark_changed();
-    while source.changed().await.is_ok() {
+    // The time of the next attempt, while the stored view lags behind.
+    let mut retry_at = None;
+    loop {
+        tokio::select! {
+            changed = source.changed() => if changed.is_err() { break },
+            () = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
+        }
         let view = Arc::clone(&source.borrow_and_update());
         // The first views of a process may come from a member that lags.
         if view.version() < seen.version {
@@ -75,12 +85,24 @@ async fn relay(
             return older.to_string();
         }
         seen = seen_in(&view);
-        let saving = tokio::task::spawn_blocking(move || (file.save(seen), file));
-        let saved;
-        (saved, file) = match saving.await {
+        // R29: the view is stored first, so a crash never leaves it behind `seen`.
+        let due = retry_at.is_none_or(|at| at <= Instant::now()).then(|| Arc::clone(&view));
+        let saving =
+            tokio::task::spawn_blocking(move || (due.map(|view| stored.save(view)), file.save(seen), file, stored));
+        let (kept, saved);
+        (kept, saved, file, stored) = match saving.await {
             Ok(done) => done,
             Err(error) => return error.to_string(),
         };
+        match kept {
+            Some(Ok(())) => retry_at = None,
+            // A recovery sees from `seen` that the file lags, and does not rely on it.
+            Some(Err(error)) => {
+                warn!(%error, "the view of the catalog is not stored");
+                retry_at = Some(Instant::now() + STORE_AGAIN);
+            }
+            None => {}
+        }
         match saved {
             Ok(()) => {}
             // A full disk takes no rows either, and only a newer view can free space.

@@ -21,6 +21,7 @@ mod moves;
 mod nodes;
 mod objects;
 pub mod plan;
+mod recovery;
 mod replicas;
 mod roles;
 mod settings;

@@ -1,6 +1,8 @@
 //! A member: an access node's part in the meta group, over one folder.
 
+mod recovered;
 mod found;
+mod replaced;
 mod returning;
 mod tasks;
 
@@ -12,12 +14,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_client::cluster::{Channels, LocalMember};
+use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::Request;
 
+use self::recovered::{FoundRequest, FounderService};
+use self::replaced::Witnesses;
 use crate::error::MetaError;
 use crate::identity::{Identity, IdentityFile, Stage, random_mark};
 use crate::leader::{DEAD_AFTER, HEARTBEAT, REPAIR_AFTER};
@@ -93,6 +98,7 @@ impl MemberOptions {
 pub struct Member {
     shared: Arc<Shared>,
     service: MetaService,
+    founder: FounderService,
     /// The member for callers in this process. They have weak references to it.
     _local: Arc<dyn LocalMember>,
     life: JoinHandle<()>,
@@ -103,6 +109,8 @@ struct Shared {
     options: MemberOptions,
     folder: PathBuf,
     identity_file: IdentityFile,
+    /// Some data nodes that the folder knew at the start.
+    witnesses: Witnesses,
     phase: watch::Sender<Phase>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The Raft group, present once it is started. Shutdown must stop it in every phase.
@@ -127,20 +135,22 @@ impl Member {
         let lock = lock(&folder).await?;
         let identity_file = IdentityFile::new(&folder);
         let identity = identity_file.read()?;
+        recovered::clear_unfinished(&folder, identity.is_some())?;
         // The peers are asked before anything is written: a folder of another cluster or node must stay unchanged.
         if let Some(identity) = &identity {
             returning::ask_peers(identity, &options).await?;
         }
         let opened = LogStore::open(&folder)?;
         check_whole(&folder, identity.as_ref(), &opened)?;
-        if let Some(identity) = &identity {
-            returning::ask_known(identity, &options, &opened).await?;
-        }
+        let witnesses = match &identity {
+            Some(identity) => returning::ask_known(identity, &options, &opened).await?,
+            None => Witnesses::default(),
+        };
 
         let (phase, phase_receiver) = watch::channel(Phase::Waiting);
         let (init, init_requests) = mpsc::channel(1);
         let (tasks, group) = (Mutex::default(), Mutex::default());
-        let shared = Arc::new(Shared { options, folder, identity_file, phase, tasks, group, _lock: lock });
+        let shared = Arc::new(Shared { options, folder, identity_file, witnesses, phase, tasks, group, _lock: lock });
         let running = match identity {
             Some(identity) => Some(shared.begin(identity, opened).await?),
             None => {
@@ -148,11 +158,13 @@ impl Member {
                 None
             }
         };
+        let (found, found_requests) = mpsc::channel(1);
+        let founder = FounderService { phase: phase_receiver.clone(), found };
         let service = MetaService { phase: phase_receiver, init };
         let local: Arc<dyn LocalMember> = Arc::new(service.clone());
         shared.options.channels.set_member(&shared.options.address, Arc::downgrade(&local));
-        let life = tokio::spawn(Arc::clone(&shared).live(running, init_requests));
-        Ok(Self { shared, service, _local: local, life })
+        let life = tokio::spawn(Arc::clone(&shared).live(running, init_requests, found_requests));
+        Ok(Self { shared, service, founder, _local: local, life })
     }
 
     /// The service for the node's server.
@@ -161,6 +173,12 @@ impl Member {
         MetaServer::new(self.service.clone())
             .max_decoding_message_size(CATALOG_BYTES_MAX)
             .max_encoding_message_size(CATALOG_BYTES_MAX)
+    }
+
+    /// The service for `meridian cluster recover`.
+    #[must_use]
+    pub fn founder_service(&self) -> FounderServer<FounderService> {
+        FounderServer::new(self.founder.clone()).max_decoding_message_size(CATALOG_BYTES_MAX)
     }
 
     /// Waits until this node is in an initialised cluster that knows of its start.
@@ -235,14 +253,20 @@ impl Member {
 
 impl Shared {
     /// Runs the member after its start.
-    async fn live(self: Arc<Self>, running: Option<(Identity, Group)>, mut init: mpsc::Receiver<InitRequest>) {
+    async fn live(
+        self: Arc<Self>,
+        running: Option<(Identity, Group)>,
+        mut init: mpsc::Receiver<InitRequest>,
+        mut found: mpsc::Receiver<FoundRequest>,
+    ) {
         let (identity, group) = match running {
             Some(running) => running,
-            None => match self.become_member(&mut init).await {
+            None => match self.become_member(&mut init, &mut found).await {
                 Ok(running) => running,
                 Err(error) => return self.fail(&error),
             },
         };
+        drop(found);
         let (timestamps, oracle) = Timestamps::start(group.clone());
         let observed = Arc::default();
         let channels = self.options.channels.clone();

@@ -5,20 +5,71 @@
 //! the random mark of that process. Two catalogs with the same era at a version are equal up to that version.
 //!
 //! The catalog keeps each era as a setting: its first version is in the name, and its mark is the value.
+//! Further settings note the last recovery of the meta group, and the data nodes that were given up (R29).
 
 use std::collections::BTreeMap;
 
 use crate::catalog::Setting;
-use crate::ids::{CatalogVersion, StartMark};
+use crate::ids::{CatalogVersion, NodeId, StartMark};
+use crate::wire;
 
 const PREFIX: &str = "era.";
+
+/// The setting with the catalog's [`Recovered`].
+pub const RECOVERED: &str = "recovery";
+
+/// The recovery that has founded a meta group. The default stands for the group of `cluster init`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Recovered {
+    pub generation: u64,
+    /// The random mark of the attempt, which is also the mark of its era.
+    pub mark: StartMark,
+    /// The group's first catalog version.
+    pub version: CatalogVersion,
+}
+
+impl Recovered {
+    /// Reads the value of the setting [`RECOVERED`].
+    #[must_use]
+    pub fn of(setting: Option<&str>) -> Self {
+        let mut numbers = setting.unwrap_or_default().split(' ').map(|number| number.parse().unwrap_or(0));
+        let [generation, mark, version] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
+        Self { generation, mark: StartMark(mark), version: CatalogVersion(version) }
+    }
+
+    #[must_use]
+    pub fn setting(self) -> Setting {
+        Setting { name: RECOVERED.to_owned(), value: format!("{} {} {}", self.generation, self.mark, self.version) }
+    }
+
+    /// The group for data nodes, which find it at `address`.
+    #[must_use]
+    pub fn group_at(self, address: String) -> wire::RecoveredGroup {
+        let generation = wire::Generation { number: self.generation, mark: self.mark.0 };
+        wire::RecoveredGroup { generation: Some(generation), version: self.version.0, address }
+    }
+}
+
+/// Name of the setting that marks a data node as given up.
+#[must_use]
+pub fn given_up(node: NodeId) -> String {
+    format!("recovery.given_up.{node}")
+}
+
+impl wire::FenceState {
+    /// Whether the node has left its group, and was not directed to the next one yet.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.generation != self.group.as_ref().and_then(|group| group.generation)
+    }
+}
 
 /// A catalog that lacks changes which a data node has acted on, with the evidence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the catalog of the access nodes is older than one that this data node has seen: {0}; they run on an old copy of \
      their folders. Nothing was deleted, and nothing is served. Stop the access nodes, start them on their newest \
-     folders, then start this node again"
+     folders, then start this node again. If those folders are lost, see `meridian cluster recover --help`"
 )]
 pub struct OlderCatalog(pub String);
 

@@ -76,9 +76,8 @@ impl Subject {
             (Holder::All | Holder::Access, _)
             | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage")))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
-            (Holder::Client, Some(("Meta", "Status" | "InitCluster" | "Leave" | "Propose"))) => {
-                self.name == BOOTSTRAP_NAME
-            }
+            (Holder::Client, Some(("Meta", "Status" | "Lineage" | "InitCluster" | "Leave" | "Propose")))
+            | (Holder::Client, Some(("Recovery" | "Founder", _))) => self.name == BOOTSTRAP_NAME,
             _ => false,
         };
         self.check(is_allowed, format_args!("call {call}"))

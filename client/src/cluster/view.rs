@@ -7,7 +7,7 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup,
-    Table,
+    Setting, Table,
 };
 use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object};
@@ -255,6 +255,57 @@ impl CatalogView {
         Ok(next)
     }
 
+    /// The change that makes this view of `older`. From the empty view it is the whole catalog. Parts that the two
+    /// share are not looked at.
+    #[must_use]
+    pub fn delta_since(&self, older: &Self) -> CatalogDelta {
+        use {CatalogObject as Is, CatalogObjectKey as Key};
+        // All fields are named, so that a new kind of object cannot be left out unawares.
+        let Self {
+            version,
+            tables,
+            names: _,
+            groups,
+            chunks: _,
+            chunks_by_id,
+            copies: _,
+            dropping,
+            nodes,
+            settings,
+            objects,
+            roles,
+            access,
+            jobs,
+            workspaces,
+            comments,
+        } = self;
+        let mut delta = CatalogDelta { from: older.version, to: *version, changed: Vec::new(), removed: Vec::new() };
+        let to = &mut delta;
+        compare(to, &older.tables, tables, |id| Key::Table(*id), |_, of| Is::Table(Table::clone(of)));
+        compare(to, &older.groups, groups, |id| Key::Group(*id), |_, of| Is::Group(PlacementGroup::clone(of)));
+        compare(to, &older.nodes, nodes, |id| Key::Node(*id), |_, of| Is::Node(Node::clone(of)));
+        compare(to, &older.objects, objects, |oid| Key::Object(*oid), |_, of| Is::Object(Object::clone(of)));
+        compare(to, &older.roles, roles, |id| Key::Role(*id), |_, of| Is::Role(Role::clone(of)));
+        compare(to, &older.access, access, |oid| Key::Access(*oid), |_, of| Is::Access(Access::clone(of)));
+        compare(to, &older.jobs, jobs, |id| Key::Job(*id), |_, of| Is::Job(Job::clone(of)));
+        let setting = |name: &String, value: &String| Is::Setting(Setting { name: name.clone(), value: value.clone() });
+        compare(to, &older.settings, settings, |name| Key::Setting(name.clone()), setting);
+        let workspace = |_: &u32, of: &Arc<Workspace>| Is::Workspace(Workspace::clone(of));
+        compare(to, &older.workspaces, workspaces, |oid| Key::Workspace(*oid), workspace);
+        let comment = |_: &(u32, ColumnId), of: &Arc<Comment>| Is::Comment(Comment::clone(of));
+        compare(to, &older.comments, comments, |(oid, column)| Key::Comment(*oid, *column), comment);
+        // A chunk that begins to drop is both removed and changed. `apply` removes first.
+        for difference in older.chunks_by_id.diff(chunks_by_id).chain(older.dropping.diff(dropping)) {
+            match difference {
+                DiffItem::Add(_, of) | DiffItem::Update { new: (_, of), .. } => {
+                    delta.changed.push(Is::Chunk(Chunk::clone(of)));
+                }
+                DiffItem::Remove(id, _) => delta.removed.push(Key::Chunk(*id)),
+            }
+        }
+        delta
+    }
+
     fn remove(&mut self, key: &CatalogObjectKey) {
         match key {
             CatalogObjectKey::Table(id) => {
@@ -351,13 +402,28 @@ impl CatalogView {
     }
 }
 
+/// Adds the differences between two maps of a kind of object to a delta.
+fn compare<K: Ord, V: Eq>(
+    delta: &mut CatalogDelta,
+    older: &Arc<BTreeMap<K, V>>,
+    newer: &Arc<BTreeMap<K, V>>,
+    key: impl Fn(&K) -> CatalogObjectKey,
+    object: impl Fn(&K, &V) -> CatalogObject,
+) {
+    if Arc::ptr_eq(older, newer) {
+        return;
+    }
+    delta.removed.extend(older.keys().filter(|id| !newer.contains_key(id)).map(key));
+    let changed = newer.iter().filter(|(id, value)| older.get(id) != Some(value));
+    delta.changed.extend(changed.map(|(id, value)| object(id, value)));
+}
+
 fn cell_of(chunk: &Chunk) -> Cell {
     Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
 }
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::catalog::Setting;
     use meridian_proto::{Epoch, Slot, TimeRange, TimeUs};
 
     use super::*;
@@ -407,6 +473,30 @@ mod tests {
         assert!(view.dropping(ChunkId(1)).is_some());
         let view = view.apply(&delta(6, 7, vec![], vec![CatalogObjectKey::Chunk(ChunkId(1))])).unwrap();
         assert!(view.dropping(ChunkId(1)).is_none());
+    }
+
+    #[test]
+    fn the_delta_between_two_views_has_their_differences_and_no_more() {
+        let made = |id: u64| chunk(id, 7, 0, id as i64 * 10);
+        let mut view = CatalogView::default().apply(&delta(0, 1, (1..3000).map(made).collect(), vec![])).unwrap();
+        let mut copy = CatalogView::default().apply(&view.delta_since(&CatalogView::default())).unwrap();
+        for step in 1..500 {
+            let id = step * 977 % 2999 + 1;
+            let CatalogObject::Chunk(old) = made(id) else { unreachable!() };
+            let state = if step % 2 == 0 { ChunkState::Dropping } else { ChunkState::Active };
+            let setting = CatalogObject::Setting(Setting { name: step.to_string(), value: String::new() });
+            let changed =
+                vec![made(3000 + step), CatalogObject::Chunk(Chunk { epoch: Epoch(2), state, ..old }), setting];
+            let removed =
+                vec![CatalogObjectKey::Chunk(ChunkId(id + 1)), CatalogObjectKey::Setting((step - 1).to_string())];
+            let next = view.apply(&delta(step, step + 1, changed, removed)).unwrap();
+            let found = next.delta_since(&view);
+            assert!(found.changed.len() == 3 && found.removed.len() <= 3, "{found:?}");
+            (copy, view) = (copy.apply(&found).unwrap(), next);
+        }
+        assert!(copy.chunks_by_id.values().eq(view.chunks_by_id.values()));
+        assert!(copy.dropping.values().eq(view.dropping.values()));
+        assert_eq!(copy.settings, view.settings);
     }
 
     #[test]

@@ -1,21 +1,35 @@
 //! Records the history of the catalog, so that a data node can tell it from the history of an older copy (R15).
 
 use meridian_proto::catalog::{CatalogObjectKey, Setting};
+use meridian_proto::command::Command;
 use meridian_proto::{CatalogVersion, ChunkId, StartMark, era};
 
 use super::{Answer, Catalog, Proposal};
 
 /// The setting with the end of the oracle's window.
-const ORACLE_UPTO: &str = "oracle.upto";
+pub(super) const ORACLE_UPTO: &str = "oracle.upto";
 
 impl Catalog {
     /// Applies a proposal of the leader whose process has the mark `leader`. Entries of releases without eras have no
     /// mark.
     pub fn apply_entry(&mut self, index: u64, proposal: Proposal, leader: StartMark) -> Answer {
         let (before, version) = (self.version, CatalogVersion(index));
+        let advanced = match proposal.command {
+            Command::AdvanceSequence { oid, .. } => Some((oid, self.stretch_of(oid))),
+            _ => None,
+        };
         let answer = self.apply_proposal(index, proposal);
         if !leader.is_said() {
             return answer;
+        }
+        // R29: a recovery has only views, so they must show roughly what was given out.
+        if let Some((oid, _)) = advanced.filter(|(oid, stretch)| self.stretch_of(*oid) != *stretch) {
+            self.changed.insert(CatalogObjectKey::Object(oid));
+            self.version = version;
+        }
+        let ceilings = self.ceilings();
+        if self.settings.get(&ceilings.name) != Some(&ceilings.value) {
+            self.record(version, ceilings);
         }
         // A copy from before this window would give timestamps below stored commits, so the window counts as a change.
         if self.oracle_upto != answer.oracle_before {
@@ -39,7 +53,7 @@ impl Catalog {
         ChunkId(self.counters.chunk)
     }
 
-    fn record(&mut self, version: CatalogVersion, Setting { name, value }: Setting) {
+    pub(super) fn record(&mut self, version: CatalogVersion, Setting { name, value }: Setting) {
         self.changed.insert(CatalogObjectKey::Setting(name.clone()));
         self.settings.insert(name, value);
         self.version = version;
@@ -48,7 +62,6 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::command::Command;
     use meridian_proto::{ProducerId, Sequence, Ts};
 
     use super::*;

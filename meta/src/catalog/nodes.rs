@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
 };
 use meridian_proto::start::{HeardStart, Start};
-use meridian_proto::{Incarnation, NodeId, Refusal};
+use meridian_proto::{Incarnation, NodeId, Refusal, era};
 
 use super::{Catalog, Outcome};
 
@@ -130,6 +130,10 @@ impl Catalog {
         match self.nodes.get(&id) {
             // Ids are never reused, so a missing node was removed.
             None => self.gave_node_id(id).then(|| format!("node {id} was removed from the cluster")),
+            Some(node) if self.is_given_up(id) => Some(format!(
+                "data node \"{}\" was given up by `meridian cluster recover`, and cannot return; its files were kept",
+                node.name
+            )),
             Some(_) => self.heard_start(id)?.objection(start),
         }
     }
@@ -174,6 +178,7 @@ impl Catalog {
         self.evict_copies(id);
         self.nodes.remove(&id);
         self.marks.remove(&id);
+        self.set_setting(era::given_up(id), None)?;
         self.changed.insert(CatalogObjectKey::Node(id));
         self.replace_groups();
         Ok(())

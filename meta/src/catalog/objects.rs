@@ -128,8 +128,8 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Gives out values of a sequence. This does not change the catalog's version, since no view needs the remaining
-    /// values.
+    /// Gives out values of a sequence. This does not change the catalog's version: views get the position only now
+    /// and then, from [`Catalog::apply_entry`].
     pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> Outcome {
         let object = self.objects.get_mut(&oid).map(Arc::make_mut);
         let Some(Object { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {

@@ -1,4 +1,4 @@
-//! How an empty folder becomes a member: it creates a cluster, or an existing one accepts it.
+//! How an empty folder becomes a member: it creates or recovers a cluster, or an existing one accepts it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
+use super::recovered::FoundRequest;
 use super::{Bootstrap, Shared};
 use crate::error::MetaError;
 use crate::identity::{Identity, Stage, random_bytes};
@@ -30,6 +31,7 @@ impl Shared {
     pub(super) async fn become_member(
         self: &Arc<Self>,
         init: &mut mpsc::Receiver<InitRequest>,
+        found: &mut mpsc::Receiver<FoundRequest>,
     ) -> Result<(Identity, Group), MetaError> {
         if let Bootstrap::Init { replication_factor } = self.options.bootstrap {
             return self.found(replication_factor.into()).await;
@@ -41,7 +43,14 @@ impl Shared {
                 info!(cluster = %identity.cluster, node = %identity.node, "let into the cluster");
                 return self.begin(identity, LogStore::open(&self.folder)?).await;
             }
-            let Ok(Some(request)) = tokio::time::timeout(ASK_AGAIN, init.recv()).await else { continue };
+            let request = tokio::select! {
+                Some(request) = init.recv() => request,
+                Some(request) = found.recv() => match self.found_recovered(request).await? {
+                    Some(running) => return Ok(running),
+                    None => continue,
+                },
+                () = tokio::time::sleep(ASK_AGAIN) => continue,
+            };
             match self.found(request.replication_factor).await {
                 Ok((identity, group)) => {
                     // Sending fails if the operator no longer waits. The cluster's status shows the result.

@@ -10,6 +10,7 @@ use meridian_proto::wire;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 
 use super::MemberOptions;
+use super::replaced::Witnesses;
 use crate::catalog::{Catalog, Proposal};
 use crate::error::MetaError;
 use crate::identity::{Identity, random_mark};
@@ -24,17 +25,25 @@ pub(super) async fn ask_peers(identity: &Identity, options: &MemberOptions) -> R
     ask(identity, options, &start, &options.peers).await
 }
 
-/// Refuses the folder in the same way, by its own catalog and the access nodes in it.
-pub(super) async fn ask_known(identity: &Identity, options: &MemberOptions, opened: &Opened) -> Result<(), MetaError> {
+/// Refuses the folder in the same way, by its own catalog and the nodes in it. Returns the data nodes that it asked.
+pub(super) async fn ask_known(
+    identity: &Identity,
+    options: &MemberOptions,
+    opened: &Opened,
+) -> Result<Witnesses, MetaError> {
     let start = identity.next_start(random_mark()?);
     let catalog = access_catalog(opened);
     let own_name = catalog.node(identity.node).map(|node| node.name.as_str());
     let against = other_name(own_name, &options.name).or_else(|| catalog.objection(&start));
     against.map_or(Ok(()), |reason| Err(refused(options, &reason)))?;
+    let witnesses = Witnesses::pick(&catalog, 0, |_| true);
+    if let Some(reason) = witnesses.ask(identity.cluster, &options.channels).await {
+        return Err(refused(options, &format!("cannot be used: {reason}")));
+    }
     // These include the node's own last address: if the folder was copied, the original may still run there.
     let known = catalog.access_nodes().map(|node| node.address.clone());
     let addresses: Vec<String> = known.filter(|address| !options.peers.contains(address)).collect();
-    ask(identity, options, &start, &addresses).await
+    ask(identity, options, &start, &addresses).await.map(|()| witnesses)
 }
 
 async fn ask(

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
-use super::{MemberOptions, Shared};
+use super::{MemberOptions, Shared, replaced};
 use crate::catalog::{Catalog, Proposal};
 use crate::error::MetaError;
 use crate::identity::{Identity, Stage};
@@ -50,6 +50,8 @@ impl Shared {
         let discovery =
             Discovery { group: running.group.clone(), phase: self.phase.subscribe(), options: self.options.clone() };
         self.keep(tokio::spawn(discovery.run()));
+        let (witnesses, channels) = (self.witnesses.clone(), self.options.channels.clone());
+        self.keep(tokio::spawn(replaced::run(running.group.clone(), witnesses, channels)));
     }
 
     /// Announces this process to the cluster, and repeats it until the cluster has confirmed it (R3).

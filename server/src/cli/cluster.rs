@@ -1,6 +1,8 @@
 //! `meridian cluster` and `meridian node`: asks the access nodes of a running cluster.
 
 mod moves;
+mod survey;
+mod recover;
 mod safety;
 
 use std::future::Future;
@@ -76,6 +78,9 @@ pub enum ClusterVerb {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Found a new meta group from the data nodes, after most or all access nodes were lost for good
+    #[command(after_help = recover::EXAMPLES)]
+    Recover(recover::RecoverArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -125,6 +130,7 @@ pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
             let status = block_on(cluster.placement_status())?;
             if output.json { print_json(&status_json(&status)) } else { print_line(&status_text(&status)) }
         }
+        ClusterVerb::Recover(args) => block_on(args.run()),
     }
 }
 
@@ -156,12 +162,16 @@ impl ClusterArgs {
 
     /// A failure that names the addresses asked, since a wrong address is the usual mistake.
     fn failure(&self, what: &str, refusal: &Refusal) -> Failure {
+        self.failure_at(what, &self.cluster.join(", "), refusal)
+    }
+
+    fn failure_at(&self, what: &str, address: &str, refusal: &Refusal) -> Failure {
         let hint = match (&self.certs, refusal) {
             (Some(certs), _) => certs.last_failure().map(|reason| format!(" (TLS: {reason})")).unwrap_or_default(),
             (None, Refusal::Unavailable(_)) => " (a cluster with certificates needs --certs)".to_owned(),
             (None, _) => String::new(),
         };
-        Failure::failed(format!("could not {what} at {}: {refusal}{hint}", self.cluster.join(", ")))
+        Failure::failed(format!("could not {what} at {address}: {refusal}{hint}"))
     }
 
     async fn init(&self, replication_factor: u32) -> Result<wire::InitClusterResponse, Failure> {

@@ -40,7 +40,8 @@ impl Access {
     pub async fn start(node: &Node) -> Result<Self, Failure> {
         let config = &node.config;
         // A process with both roles and no cluster to join is a whole database, so it creates its own cluster.
-        let bootstrap = if config.role == Role::All && config.join.is_empty() {
+        // A data node that has lost its access node waits instead: it could never join a new cluster.
+        let bootstrap = if config.role == Role::All && config.join.is_empty() && !node.folder.has_data_node()? {
             Bootstrap::Init { replication_factor: REPLICATION_FACTOR }
         } else {
             Bootstrap::Wait
@@ -59,6 +60,7 @@ impl Access {
         let awaited = awaited(node)?;
         let member = Member::start(options).await.map_err(Failure::failed)?;
         node.services.add(member.service());
+        node.services.add(member.founder_service());
         node.waits_for(&awaited);
         let (cluster, id) = member.ready().await.map_err(Failure::failed)?;
         tracing::info!(%cluster, node = %id, "member of the meta group");
@@ -187,6 +189,8 @@ fn awaited(node: &Node) -> Result<String, Failure> {
         "the meta group to have a leader".to_owned()
     } else if !config.join.is_empty() {
         format!("the cluster at {} to take this node", config.join.join(", "))
+    } else if node.folder.has_data_node()? {
+        "`meridian cluster recover`, since the folder has a data node but no catalog".to_owned()
     } else if config.role == Role::All {
         "a new cluster to begin".to_owned()
     } else {

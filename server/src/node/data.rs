@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
-use meridian_datanode::identity::Folder;
+use meridian_datanode::identity::{Folder, Identity};
 use meridian_datanode::{DataNode, DataNodeOptions};
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
-use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::start::Start;
+use meridian_proto::{ClusterId, Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 
@@ -72,6 +73,11 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
         match cluster.meta.join(request.clone(), Instant::now() + JOIN_TIMEOUT).await {
             Ok(response) => {
                 let cluster_id = parse_cluster_id(&response.cluster_id)?;
+                if let Some(known) = &identity
+                    && let Some(objection) = objection_to(known, cluster).await
+                {
+                    return Err(Failure::failed(format!("the cluster does not take this data node: {objection}")));
+                }
                 tracing::info!(cluster = %cluster_id, node = response.node, "joined");
                 return Ok((cluster_id, NodeId(response.node)));
             }
@@ -83,6 +89,17 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
             }
         }
     }
+}
+
+/// The leader's objection to the folder's next start. The catalog would refuse that start anyway, but only after the
+/// shards were opened and the folder has changed.
+async fn objection_to(known: &Identity, cluster: &Cluster) -> Option<String> {
+    let start = Start::unmarked(known.node, Incarnation(known.incarnation.0 + 1));
+    let request =
+        wire::StatusRequest { cluster_id: known.cluster.to_string(), start: Some(start.into()), ..Default::default() };
+    let mut leader = cluster.meta.client(&cluster.meta.pick_member()?);
+    let status = tokio::time::timeout(JOIN_TIMEOUT, leader.status(request)).await.ok()?.ok()?.into_inner();
+    Some(status.objection).filter(|objection| !objection.is_empty())
 }
 
 fn parse_cluster_id(text: &str) -> Result<ClusterId, Failure> {

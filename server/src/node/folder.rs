@@ -3,6 +3,7 @@
 //! ```text
 //! <data_dir>/lock     held by the running process, names it
 //! <data_dir>/meta/    an access node's log, vote and catalog images
+//! <data_dir>/meta.N/  the same of the group that recovery N has replaced, in a process with both roles
 //! <data_dir>/data/    a data node's identity and shards
 //! <data_dir>/join     the access nodes of a data node that `add_data_node` has added
 //! <data_dir>/sql/     what running statements of an access node do not hold in memory
@@ -79,6 +80,26 @@ impl DataFolder {
     pub fn has_member(&self) -> Result<bool, Failure> {
         let identity = IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?;
         Ok(identity.is_some_and(|identity| identity.stage == Stage::Settled))
+    }
+
+    /// Whether the folder has an access node, even one that has no log yet.
+    pub fn has_access_node(&self) -> Result<bool, Failure> {
+        Ok(IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?.is_some())
+    }
+
+    pub fn has_data_node(&self) -> Result<bool, Failure> {
+        Ok(data_identity::read(&self.data()).map_err(Failure::failed)?.is_some())
+    }
+
+    /// Moves the files of the access node out of the way, for the recovery with this number.
+    pub fn set_member_aside(&self, generation: u64) -> Result<(), Failure> {
+        let (meta, aside) = (self.path.join("meta"), self.path.join(format!("meta.{generation}")));
+        if self.has_access_node()? {
+            std::fs::rename(&meta, &aside).map_err(|error| Failure::path("set aside", &meta, &error))?;
+            tracing::info!(folder = %aside.display(), "set aside the files of the former access node");
+        }
+        let synced = File::open(&self.path).and_then(|folder| folder.sync_all());
+        synced.map_err(|error| Failure::path("sync", &self.path, &error))
     }
 
     /// The folder for temporary files of statements, and the bytes that they may take. Files of an earlier process are

@@ -11,6 +11,7 @@ mod folder;
 mod invitation;
 mod memory;
 mod ports;
+mod recovery;
 mod scheduling;
 mod security;
 mod time_zones;
@@ -33,7 +34,7 @@ use access::Access;
 use client_port::ClientPort;
 use folder::DataFolder;
 use grpc::{Grpc, Services};
-use meridian_datanode::DataNode;
+use meridian_datanode::{DataNode, RecoveryService};
 use ports::{Ports, local_address};
 
 /// Stack of every thread. Plans are processed recursively: 2000 operators x 5 KiB = 10 MiB. Unused stack takes no
@@ -65,8 +66,17 @@ struct Node {
     sources: Sources,
     grpc: Option<Grpc>,
     access: Option<Access>,
+    /// Set for data nodes only.
+    recovery: Option<RecoveryService>,
     /// The data node, shared with the figures.
     data: Arc<RwLock<Option<DataNode>>>,
+}
+
+/// Why a node has ended, other than by a failure.
+enum End {
+    Stopped,
+    /// A recovery has changed the node's fence, which takes effect at a start.
+    Restart,
 }
 
 /// Runs a node until it is stopped.
@@ -89,10 +99,14 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
         .build()
         .map_err(|error| Failure::failed(format!("could not start: {error}")))?;
     memory::start_guard(config.memory.limit.bytes)?;
-    let node = Node::new(config, Addresses::of(&ports)?, folder, channels);
+    let recovery = config.role.has_data().then(|| recovery::open(&folder, config.role)).transpose()?;
+    let node = Node { recovery, ..Node::new(config, Addresses::of(&ports)?, folder, channels) };
     let result = runtime.block_on(run_until_stopped(node, ports, admission, json));
     runtime.shutdown_timeout(RUNTIME_END_TIMEOUT);
-    result
+    match result? {
+        End::Stopped => Ok(()),
+        End::Restart => Err(recovery::restart()),
+    }
 }
 
 async fn run_until_stopped(
@@ -100,8 +114,9 @@ async fn run_until_stopped(
     ports: Ports,
     admission: Option<Admission>,
     json: bool,
-) -> Result<(), Failure> {
+) -> Result<End, Failure> {
     let mut stop = Stop::listen()?;
+    let mut fenced = std::pin::pin!(recovery::fence_changed(node.recovery.clone()));
     tracing::info!(version = %Version::current(), role = node.config.role.name(), "starting");
     time_zones::load();
     if json {
@@ -110,7 +125,8 @@ async fn run_until_stopped(
     let started = tokio::select! {
         started = node.start(ports, admission) => started,
         // A stop during the start shuts down the parts that are already running.
-        () = stop.next() => return node.drain(stop).await,
+        () = stop.next() => return node.drain(stop).await.map(|()| End::Stopped),
+        () = &mut fenced => return node.drain(stop).await.map(|()| End::Restart),
     };
     if let Err(failure) = started {
         node.shutdown().await;
@@ -121,12 +137,13 @@ async fn run_until_stopped(
     }
     security::warn_of_risks(&node.config, &node.addresses.cluster);
     tracing::info!("serving");
-    let failure = tokio::select! {
-        () = stop.next() => None,
-        failure = node.failed() => Some(failure),
+    let end = tokio::select! {
+        () = stop.next() => Ok(End::Stopped),
+        () = fenced => Ok(End::Restart),
+        failure = node.failed() => Err(failure),
     };
     node.drain(stop).await?;
-    failure.map_or(Ok(()), Err)
+    end
 }
 
 impl Addresses {
@@ -164,15 +181,19 @@ impl Node {
             sources: Sources::default(),
             grpc: None,
             access: None,
+            recovery: None,
             data: Arc::default(),
         }
     }
 
     /// Starts the roles. The access node's member comes first, since the data node joins through it.
     async fn start(&mut self, ports: Ports, admission: Option<Admission>) -> Result<(), Failure> {
+        if let Some(recovery) = &self.recovery {
+            self.services.add(recovery.server());
+        }
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
         self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
-        let meta = MetaClient::new(self.channels.clone(), self.access_addresses());
+        let meta = MetaClient::new(self.channels.clone(), Vec::new());
         let admin = Admin { health: self.health.clone(), meta: meta.clone(), sources: self.sources.clone() };
         crate::admin::start(ports.admin, admin)?;
         let calls = ports.grpc.map(ClientPort::open).transpose();
@@ -180,12 +201,13 @@ impl Node {
         let waiting_room =
             ports.sql.zip(admission).map(|(sql, admission)| self.open_waiting_room(sql, admission)).transpose()?;
 
+        recovery::pass_fence(self).await?;
         if self.config.role.has_access() {
             self.access = Some(Access::start(self).await?);
         } else if self.config.join.is_empty() {
             invitation::learn_cluster(self).await?;
-            meta.learn_addresses(self.access_addresses());
         }
+        meta.learn_addresses(self.access_addresses());
         let cluster = Cluster::start(self.channels.clone(), self.access_addresses());
         if self.config.role.has_data() {
             self.waits_for("the data node to open its shards");
@@ -218,7 +240,9 @@ impl Node {
     /// Addresses for the meta group's client: this node's own member, and the access nodes to join.
     fn access_addresses(&self) -> Vec<String> {
         let own = self.config.role.has_access().then(|| self.addresses.cluster_advertised.clone());
-        own.into_iter().chain(self.config.join.iter().cloned()).collect()
+        // R29: the peers of a recovered member may be of the former group. The member itself names its own leader.
+        let is_alone = own.is_some() && recovery::is_recovered(self);
+        own.into_iter().chain(self.config.join.iter().filter(|_| !is_alone).cloned()).collect()
     }
 
     fn waits_for(&self, what: &str) {

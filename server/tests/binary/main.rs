@@ -1,6 +1,7 @@
 //! Tests through the real binary: processes, sockets and files as a user has them. One test binary, so that it is
 //! linked once; each test starts its own nodes on ports and folders of its own.
 
+mod cluster_recovery;
 mod abandoned;
 mod admin;
 mod certificates;

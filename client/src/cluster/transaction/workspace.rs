@@ -151,7 +151,9 @@ impl Transaction {
         };
         let stages =
             Some(Stages { transaction: self.id, holder: decide.holder, participants: decide.participants.clone() });
-        self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(not_applied)?;
+        let prepared = self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(not_applied)?;
+        // R29: the decision carries this version, so the holder has stored the DDL before it commits the rows.
+        self.inner.cluster.catalog.wait_for(prepared, deadline()).await?;
         // R16: a reader whose view lacks the prepared workspace has an older snapshot, and must not see the rows.
         decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
         let commit = self.ask_for_commit(&decide).await?;

@@ -1,0 +1,320 @@
+//! Makes a catalog of a data node's view, for a new meta group (R29).
+//!
+//! The lost group may have gone on after that view, and may come back. So everything that it counted starts far above
+//! the view. Each generation leaps once more, since a group that no data node has heard of may lie in between.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, Chunk, NodeRole, Setting};
+use meridian_proto::command::{JoinNode, Reply};
+use meridian_proto::era::{self, Recovered};
+use meridian_proto::object::{ObjectKind, Sequence};
+use meridian_proto::{CatalogVersion, Epoch, NodeId, StartMark, Ts};
+
+use super::eras::ORACLE_UPTO;
+use super::{Catalog, Counters};
+
+/// The setting with a ceiling for each of the [`Counters`].
+const CEILINGS: &str = "ids.upto";
+
+/// Ids between two ceilings. One in so many ids changes the catalog's version.
+const CEILING_STEP: u64 = 100;
+
+/// Leap of versions, timestamps and producers. At 100,000 timestamps a second a group needs four months for it.
+const LEAP: u64 = 1 << 40;
+
+/// Leap of epochs. It fences every request and order of the lost group.
+const EPOCH_LEAP: u64 = 1 << 32;
+
+/// Leap of OIDs and chunk ids. Clients read them as 32-bit integers, which leaves room for 2,000 recoveries.
+const OBJECT_LEAP: u64 = 1_000_000;
+
+/// Leap of the ids that people type: nodes, jobs, groups and hypertables.
+const SMALL_LEAP: u64 = 10_000;
+
+/// Least and most values that a sequence skips. A gateway takes at least 32 at a time.
+const SKIP_MIN: i128 = 64;
+const SKIP_MAX: i128 = 1 << 24;
+
+/// A sequence skips 1 / this part of its values, within those limits.
+const SKIP_PART: i128 = 256;
+
+/// Times that views get a sequence's position while it advances by its skip. A view may so lack seven of them.
+const STRETCHES_PER_SKIP: i128 = 8;
+
+impl Catalog {
+    /// The first catalog of the group of this `generation`, and the id of its `founder`. `view` is a whole catalog that
+    /// is at least as new as any that a data node has acted on, apart from those that are `given_up`.
+    ///
+    /// # Errors
+    /// When the view is no valid catalog, or the other arguments do not fit it.
+    pub fn recover(
+        view: CatalogDelta,
+        (generation, mark): (u64, StartMark),
+        given_up: &[NodeId],
+        founder: JoinNode,
+    ) -> Result<(Self, NodeId), String> {
+        let mut catalog = Self::from_view(view)?;
+        let leaps = generation.checked_sub(catalog.recovered().generation).filter(|leaps| *leaps > 0);
+        let leaps = leaps.ok_or_else(|| format!("the catalog has had recovery {generation} already"))?;
+        let after = CatalogVersion(catalog.version.0 + 1);
+        catalog.leap(leaps).ok_or("the catalog has no ids left")?;
+        catalog.nodes.retain(|_, node| node.role == NodeRole::Data);
+        let Reply::Node(founder) = catalog.join_node(founder).map_err(|refusal| refusal.to_string())? else {
+            return Err("the first access node got no id".to_owned());
+        };
+        catalog.give_up(given_up)?;
+        let version = catalog.version;
+        let oracle = Setting { name: ORACLE_UPTO.to_owned(), value: catalog.oracle_upto.to_string() };
+        let recovered = Recovered { generation, mark, version }.setting();
+        for setting in [oracle, catalog.ceilings(), era::setting(after, mark), recovered] {
+            catalog.record(version, setting);
+        }
+        catalog.changed.clear();
+        catalog.validate().map(|()| (catalog, founder))
+    }
+
+    /// The recovery that has founded this catalog's group.
+    #[must_use]
+    pub fn recovered(&self) -> Recovered {
+        Recovered::of(self.setting(era::RECOVERED))
+    }
+
+    #[must_use]
+    pub fn is_given_up(&self, node: NodeId) -> bool {
+        self.setting(&era::given_up(node)).is_some()
+    }
+
+    /// The setting that tells views the counters, rounded up.
+    pub(super) fn ceilings(&self) -> Setting {
+        let Counters { oid, hypertable, group, chunk, node, producer, job } = self.counters;
+        let counters = [oid.into(), hypertable.into(), group.into(), chunk, node, producer, job.into()];
+        let ceilings = counters.map(|counter: u64| ((counter / CEILING_STEP + 1) * CEILING_STEP).to_string());
+        Setting { name: CEILINGS.to_owned(), value: ceilings.join(" ") }
+    }
+
+    /// The stretch of its values that a sequence has reached. Views get its position whenever this changes.
+    pub(super) fn stretch_of(&self, oid: u32) -> Option<i128> {
+        let ObjectKind::Sequence(sequence) = &self.objects.get(&oid)?.kind else { return None };
+        let width = skip_of(sequence) / STRETCHES_PER_SKIP * i128::from(sequence.increment);
+        i128::from(sequence.next?).checked_div_euclid(width)
+    }
+
+    /// The view's catalog, with its counters at their ceilings.
+    fn from_view(view: CatalogDelta) -> Result<Self, String> {
+        if view.from != CatalogVersion(0) {
+            return Err("the view is not a whole catalog".to_owned());
+        }
+        let mut catalog = Self { version: view.to, ..Self::default() };
+        for catalog_object in view.changed {
+            match catalog_object {
+                CatalogObject::Table(table) => catalog.put_table(table),
+                CatalogObject::Group(group) => catalog.put_group(group),
+                CatalogObject::Chunk(chunk) => catalog.put_chunk(chunk),
+                CatalogObject::Node(node) => catalog.put_node(node),
+                CatalogObject::Setting(setting) => catalog.record(view.to, setting),
+                CatalogObject::Object(object) => catalog.put_object(object),
+                CatalogObject::Role(role) => catalog.put_role(role),
+                CatalogObject::Access(access) => catalog.put_access(access),
+                CatalogObject::Workspace(workspace) => catalog.put_workspace(workspace),
+                CatalogObject::Comment(comment) => catalog.put_comment(comment),
+                CatalogObject::Job(job) => catalog.put_job(job),
+            }
+        }
+        let counters = catalog.setting(CEILINGS).and_then(parse_ceilings);
+        catalog.counters = counters.ok_or("the view does not tell which ids were given out")?;
+        // A leader may have logged changes before its first window of timestamps.
+        let oracle_upto = catalog.setting(ORACLE_UPTO).map_or(Ok(0), str::parse);
+        catalog.oracle_upto = Ts(oracle_upto.map_err(|_| "the view does not tell which timestamps were given out")?);
+        catalog.validate().map(|()| catalog)
+    }
+
+    /// Raises everything that is counted; `None` if a number overflows.
+    fn leap(&mut self, leaps: u64) -> Option<()> {
+        let wide = |number: u64, leap: u64| number.checked_add(leap.checked_mul(leaps)?).filter(|sum| *sum < 1 << 62);
+        let narrow = |number: u32, leap| i32::try_from(wide(number.into(), leap)?).ok().map(i32::unsigned_abs);
+        let Counters { oid, hypertable, group, chunk, node, producer, job } = self.counters;
+        self.counters = Counters {
+            oid: narrow(oid, OBJECT_LEAP)?,
+            hypertable: narrow(hypertable, SMALL_LEAP)?,
+            group: narrow(group, SMALL_LEAP)?,
+            chunk: wide(chunk, OBJECT_LEAP)?,
+            node: wide(node, SMALL_LEAP)?,
+            producer: wide(producer, LEAP)?,
+            job: narrow(job, SMALL_LEAP)?,
+        };
+        self.version = CatalogVersion(wide(self.version.0, LEAP)?);
+        self.oracle_upto = Ts(wide(self.oracle_upto.0, LEAP)?);
+        for chunk in self.chunks.values().chain(self.dropping.values()).cloned().collect::<Vec<_>>() {
+            self.put_chunk(Chunk { epoch: Epoch(wide(chunk.epoch.0, EPOCH_LEAP)?), ..Chunk::clone(&chunk) });
+        }
+        for object in self.objects.values_mut() {
+            if let ObjectKind::Sequence(sequence) = &mut Arc::make_mut(object).kind {
+                // A sequence that has ended has nothing to skip.
+                let _ = sequence.take(wide(0, u64::try_from(skip_of(sequence)).ok()?)?);
+            }
+        }
+        Some(())
+    }
+
+    /// Marks data nodes as dead for good. They stay listed, so that a chunk without another copy is unavailable and
+    /// not empty, and so that nobody presumes its transactions aborted (R14).
+    fn give_up(&mut self, nodes: &[NodeId]) -> Result<(), String> {
+        for node in nodes {
+            let name = self.data_node(*node).map_err(|refusal| refusal.to_string())?.name.clone();
+            self.record(self.version, Setting { name: era::given_up(*node), value: name });
+        }
+        self.lose_nodes(nodes, &[]);
+        Ok(())
+    }
+}
+
+fn parse_ceilings(text: &str) -> Option<Counters> {
+    let numbers: Vec<u64> = text.split(' ').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    let [oid, hypertable, group, chunk, node, producer, job] = numbers[..] else { return None };
+    let [oid, hypertable, group, job] = [oid, hypertable, group, job].map(|number| u32::try_from(number).ok());
+    Some(Counters { oid: oid?, hypertable: hypertable?, group: group?, chunk, node, producer, job: job? })
+}
+
+/// Number of values that a sequence skips in one generation.
+fn skip_of(sequence: &Sequence) -> i128 {
+    let count = (i128::from(sequence.max) - i128::from(sequence.min)) / i128::from(sequence.increment).abs().max(1);
+    (count / SKIP_PART).clamp(SKIP_MIN, SKIP_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::cluster::CatalogView;
+    use meridian_proto::catalog::{Cell, NodeState, REPLICATION_FACTOR_DEFAULT};
+    use meridian_proto::command::Command;
+    use meridian_proto::object::Object;
+    use meridian_proto::start::Start;
+    use meridian_proto::{ChunkId, Incarnation, ProducerId, Slot, TimeUs};
+
+    use super::super::tests::{Lab, create_table};
+    use super::super::{History, Proposal};
+    use super::*;
+
+    /// A catalog with three data nodes, and the view that follows it.
+    struct Followed {
+        catalog: Catalog,
+        view: CatalogView,
+        index: u64,
+    }
+
+    impl Followed {
+        fn new() -> Self {
+            let catalog = Lab::new(3).catalog;
+            let view = CatalogView::default().apply(&catalog.whole()).unwrap();
+            let mut followed = Self { catalog, view, index: 100 };
+            followed.apply(Command::JoinNode(founder()));
+            followed.apply(Command::ExtendOracle { upto: Ts(5000) });
+            followed
+        }
+
+        fn apply(&mut self, command: Command) -> Reply {
+            self.index += 1;
+            let proposal = Proposal { producer: ProducerId(0), sequence: 0.into(), command };
+            let reply = self.catalog.apply_entry(self.index, proposal, StartMark(7)).outcome.unwrap();
+            let mut history = History::starting_at(self.view.version());
+            history.record(self.catalog.version(), self.catalog.take_changed());
+            self.view = self.view.apply(&history.delta(&self.catalog, self.view.version())).unwrap();
+            reply
+        }
+
+        fn add_chunk(&mut self, name: &str, copies: u16) -> ChunkId {
+            let value = Some(copies.to_string());
+            self.apply(Command::SetSetting { name: REPLICATION_FACTOR_DEFAULT.to_owned(), value });
+            let Reply::Table { id, .. } = self.apply(create_table(name)) else { panic!() };
+            let cells = vec![Cell { table: id, slot: Slot(0), start: TimeUs::NEG_INFINITY }];
+            self.apply(Command::AllocateChunks { cells, takes_turns: true, at: None });
+            self.catalog.last_chunk()
+        }
+
+        fn whole(&self) -> CatalogDelta {
+            self.view.delta_since(&CatalogView::default())
+        }
+
+        fn recover(&self, generation: u64, given_up: &[NodeId]) -> Catalog {
+            Catalog::recover(self.whole(), (generation, StartMark(9)), given_up, founder()).unwrap().0
+        }
+    }
+
+    fn founder() -> JoinNode {
+        JoinNode { role: NodeRole::Access, name: "an1".into(), address: "a:1".into(), sql_address: None, shards: 0 }
+    }
+
+    fn is_above(new: &Catalog, old: &Catalog) -> bool {
+        let numbers = |of: &Catalog| {
+            let Counters { oid, hypertable, group, chunk, node, producer, job } = of.counters;
+            let epoch = of.chunks().map(|chunk| chunk.epoch.0).max().unwrap();
+            let narrow = [oid, hypertable, group, job].map(u64::from);
+            [chunk, node, producer, epoch, of.version.0, of.oracle_upto.0].into_iter().chain(narrow)
+        };
+        numbers(new).zip(numbers(old)).all(|(new, old)| new > old)
+    }
+
+    #[test]
+    fn counters_start_above_ids_that_no_object_of_the_view_has() {
+        let mut old = Followed::new();
+        old.add_chunk("t", 1);
+        old.apply(Command::AllocateOids { count: 5_000_000 });
+        (0..250).for_each(|_| drop(old.apply(Command::AllocateProducer)));
+        let (first, second) = (old.recover(1, &[]), old.recover(2, &[]));
+        assert!(is_above(&first, &old.catalog));
+        assert!(is_above(&second, &first), "the first attempt may have founded a group that no data node has heard");
+        assert_eq!(Catalog::decode(&first.encode()), Ok(first));
+    }
+
+    #[test]
+    fn the_history_goes_on_for_data_nodes_and_ends_for_access_nodes() {
+        let old = Followed::new();
+        let (new, seen) = (old.recover(1, &[]), old.view.version());
+        assert_eq!((new.era_at(seen), new.era_at(CatalogVersion(seen.0 + 1))), (StartMark(7), StartMark(9)));
+        assert_eq!(new.recovered(), Recovered { generation: 1, mark: StartMark(9), version: new.version() });
+        let objection = |node| new.objection(&Start::unmarked(NodeId(node), Incarnation(2)));
+        assert_eq!((objection(1), objection(4)), (None, Some("node 4 was removed from the cluster".to_owned())));
+    }
+
+    #[test]
+    fn a_node_that_is_given_up_leaves_its_twins_in_charge_and_its_other_chunks_unavailable() {
+        let mut old = Followed::new();
+        let (alone, twice) = (old.add_chunk("alone", 1), old.add_chunk("twice", 3));
+        let lost = old.catalog.chunks[&alone].primary;
+        let new = old.recover(1, &[lost]);
+        assert_eq!((&new.chunks[&alone].in_sync[..], new.nodes[&lost].state), (&[lost][..], NodeState::Dead));
+        assert!(new.chunks[&twice].in_sync.len() == 2 && !new.chunks[&twice].in_sync.contains(&lost));
+        assert!(new.objection(&Start::unmarked(lost, Incarnation(2))).is_some());
+    }
+
+    #[test]
+    fn a_sequence_goes_on_beyond_every_value_that_it_gave() {
+        let wide = Sequence::default();
+        let small = Sequence { max: 32_767, ..wide.clone() };
+        let falling = Sequence { next: Some(-1), increment: -7, min: -1_000_000, max: -1, ..wide.clone() };
+        for (sequence, count) in [(wide, 900_001), (small, 5), (falling, 32)] {
+            let mut old = Followed::new();
+            let (namespace, name, kind) = ("public".to_owned(), "s".to_owned(), ObjectKind::Sequence(sequence));
+            let object = Object { oid: 0, namespace, name, kind };
+            old.apply(Command::CreateObject { object, replaces: false, if_not_exists: false });
+            let oid = old.catalog.counters.oid;
+            for _ in 0..60 {
+                let Reply::Sequence(given) = old.apply(Command::AdvanceSequence { oid, count }) else { panic!() };
+                let Ok(Reply::Sequence(next)) = old.recover(1, &[]).advance_sequence(oid, 1) else { panic!() };
+                assert!((next.first - given.first) / given.increment >= count as i64, "{given:?}, then {next:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_view_that_does_not_fit_is_refused() {
+        let old = Followed::new();
+        let refusal = |view, generation, given_up: &[NodeId]| {
+            Catalog::recover(view, (generation, StartMark(9)), given_up, founder()).unwrap_err()
+        };
+        assert_eq!(refusal(old.recover(1, &[]).whole(), 1, &[]), "the catalog has had recovery 1 already");
+        assert_eq!(refusal(old.whole(), u64::MAX, &[]), "the catalog has no ids left");
+        assert_eq!(refusal(old.whole(), 1, &[NodeId(77)]), "node 77 does not exist");
+        assert_eq!(refusal(Lab::new(1).catalog.whole(), 1, &[]), "the view does not tell which ids were given out");
+    }
+}

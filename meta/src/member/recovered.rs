@@ -1,0 +1,154 @@
+//! Founds a group on a recovered catalog (R29). The folder is written as if the member had always been alone and had
+//! just saved an image. Its identity comes last; a folder without it is emptied again at the next start.
+
+use std::path::Path;
+
+use meridian_proto::catalog::{CatalogDelta, Node, NodeRole};
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+use meridian_proto::wire::founder_server::Founder;
+use meridian_proto::{ClusterId, NodeId, Refusal, StartMark, WIRE_VERSION, wire};
+use tokio::sync::{mpsc, oneshot, watch};
+use tonic::{Request, Response, Status};
+use tracing::info;
+
+use super::{Shared, io_error};
+use crate::catalog::Catalog;
+use crate::error::MetaError;
+use crate::identity::{Identity, Stage};
+use crate::log::{CatalogImage, EntryId, ImageFile, LogStore, Members, Vote, VoteFile, write_whole};
+use crate::raft::Group;
+use crate::service::Phase;
+
+/// The file that exists while the image and the vote have no identity beside them.
+const UNFINISHED: &str = "recovering";
+
+/// The term of the entry that the first image stands for.
+const FIRST_TERM: u64 = 1;
+
+pub(super) struct FoundRequest {
+    request: wire::FoundRequest,
+    answer: oneshot::Sender<Result<(), Refusal>>,
+}
+
+/// The member's service for `meridian cluster recover`.
+#[derive(Clone)]
+pub struct FounderService {
+    pub(super) phase: watch::Receiver<Phase>,
+    /// Closed once the member belongs to a group.
+    pub(super) found: mpsc::Sender<FoundRequest>,
+}
+
+#[tonic::async_trait]
+impl Founder for FounderService {
+    async fn describe(&self, _: Request<wire::DescribeFounderRequest>) -> Result<Response<wire::FounderState>, Status> {
+        Ok(Response::new(match &*self.phase.borrow() {
+            Phase::Waiting => wire::FounderState::default(),
+            Phase::Running(running) => describe(&running.group),
+            Phase::Failed(reason) => return Err(Refusal::Unavailable(reason.clone()).into()),
+        }))
+    }
+
+    async fn found(&self, request: Request<wire::FoundRequest>) -> Result<Response<wire::Done>, Status> {
+        let (answer, answered) = oneshot::channel();
+        let taken = || Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "this access node does not wait any more");
+        self.found.send(FoundRequest { request: request.into_inner(), answer }).await.map_err(|_| taken())?;
+        answered.await.map_err(|_| taken())??;
+        Ok(Response::new(wire::Done {}))
+    }
+}
+
+fn describe(group: &Group) -> wire::FounderState {
+    group.read(|state| {
+        let (catalog, recovered) = (&state.catalog, state.catalog.recovered());
+        let data_nodes = catalog.nodes().filter(|node| node.role == NodeRole::Data && !catalog.is_given_up(node.id));
+        wire::FounderState {
+            cluster_id: group.cluster().to_string(),
+            group: (recovered.generation > 0).then(|| recovered.group_at(group.own_address().to_owned())),
+            data_nodes: data_nodes.map(|node| Node::clone(node).into()).collect(),
+        }
+    })
+}
+
+impl Shared {
+    /// Founds the group and answers the request. `None` if the request is refused.
+    pub(super) async fn found_recovered(
+        &self,
+        FoundRequest { request, answer }: FoundRequest,
+    ) -> Result<Option<(Identity, Group)>, MetaError> {
+        let founded = match self.recover(request) {
+            Ok((cluster, catalog, node)) => self.begin_on(cluster, catalog, node).await.map(Some),
+            Err(refusal) => {
+                // Sending fails if the operator no longer waits.
+                let _ = answer.send(Err(refusal));
+                return Ok(None);
+            }
+        };
+        // Sending fails if the operator no longer waits. The command finds the group when it is repeated.
+        let _ = answer.send(founded.as_ref().map(drop).map_err(|error| Refusal::Unavailable(error.to_string())));
+        founded
+    }
+
+    fn recover(&self, request: wire::FoundRequest) -> Result<(ClusterId, Catalog, NodeId), Refusal> {
+        let wire::FoundRequest { wire_version, cluster_id, generation, view, given_up } = request;
+        if wire_version != WIRE_VERSION {
+            return Err(Refusal::Protocol(format!("wire version {WIRE_VERSION} is spoken here, not {wire_version}")));
+        }
+        let wire::Generation { number, mark } = generation.unwrap_or_default();
+        let view = CatalogDelta::try_from(view.unwrap_or_default())?;
+        let given_up: Vec<NodeId> = given_up.into_iter().map(NodeId).collect();
+        let recovered = Catalog::recover(view, (number, StartMark(mark)), &given_up, self.join_command());
+        let (catalog, node) = recovered.map_err(|reason| Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason))?;
+        Ok((cluster_id.parse()?, catalog, node))
+    }
+
+    async fn begin_on(
+        &self,
+        cluster: ClusterId,
+        catalog: Catalog,
+        node: NodeId,
+    ) -> Result<(Identity, Group), MetaError> {
+        let last = Some(EntryId { term: FIRST_TERM, node: node.0, index: catalog.version().0 });
+        let members =
+            Members { voters: vec![[node.0].into()], addresses: [(node.0, self.options.address.clone())].into() };
+        let identity = Identity::new(cluster, node, Stage::Settled);
+        write_whole(&self.folder.join(UNFINISHED), 1, &[])?;
+        ImageFile::new(&self.folder).save(&CatalogImage { last, members_set_by: last, members, catalog })?;
+        VoteFile::new(&self.folder).save(Vote { term: FIRST_TERM, node: node.0, committed: false })?;
+        self.identity_file.save(&identity)?;
+        clear_unfinished(&self.folder, true)?;
+        info!(%cluster, %node, "founds a meta group on a recovered catalog");
+        self.begin(identity, LogStore::open(&self.folder)?).await
+    }
+}
+
+/// Removes what the founding of a group has left: its marker, and without an identity all that it wrote.
+pub(super) fn clear_unfinished(folder: &Path, has_identity: bool) -> Result<(), MetaError> {
+    let marker = folder.join(UNFINISHED);
+    if !marker.exists() {
+        return Ok(());
+    }
+    let written = [ImageFile::new(folder).path().to_owned(), VoteFile::new(folder).path().to_owned()];
+    for path in written.into_iter().filter(|path| !has_identity && path.exists()).chain([marker]) {
+        let removed = std::fs::remove_file(&path).and_then(|()| std::fs::File::open(folder)?.sync_all());
+        removed.map_err(|source| io_error("remove", &path, source))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_founding_without_identity_is_undone() {
+        let left = |names: &[&str], has_identity| {
+            let folder = tempfile::tempdir().unwrap();
+            names.iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
+            clear_unfinished(folder.path(), has_identity).unwrap();
+            std::fs::read_dir(folder.path()).unwrap().count()
+        };
+        assert_eq!(left(&[UNFINISHED, "image"], false), 0);
+        assert_eq!(left(&[UNFINISHED, "image", "vote"], true), 2);
+        assert_eq!(left(&["image", "vote"], false), 2, "a lost identity is damage");
+    }
+}

@@ -1,0 +1,235 @@
+//! Finds out what the data nodes have, for `cluster recover`, and whether a recovery on it is safe (R29).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
+use meridian_client::cluster::{CatalogView, Channels};
+use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
+use meridian_proto::era::{self, Recovered};
+use meridian_proto::wire::recovery_client::RecoveryClient;
+use meridian_proto::{CatalogVersion, NodeId, Refusal, wire};
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use super::ClusterArgs;
+use crate::cli::table::Table;
+use crate::failure::Failure;
+
+/// Pause before a call is repeated. A node starts again twice during a recovery.
+pub const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The way to the nodes.
+pub struct Caller<'a> {
+    pub cluster: &'a ClusterArgs,
+    pub channels: Channels,
+}
+
+/// A data node that has answered.
+pub struct Witness {
+    pub address: String,
+    pub found: wire::SurveyResponse,
+}
+
+/// The answers of all data nodes that are not given up, and the newest of their views.
+#[derive(Default)]
+pub struct Survey {
+    pub cluster_id: String,
+    pub witnesses: BTreeMap<NodeId, Witness>,
+    pub view: CatalogView,
+    /// The data nodes that this recovery gives up, or that an earlier one has.
+    pub given_up: Vec<NodeId>,
+}
+
+impl Caller<'_> {
+    pub fn data_node(&self, address: &str) -> RecoveryClient<Channel> {
+        RecoveryClient::new(self.channels.channel(address)).max_decoding_message_size(CATALOG_BYTES_MAX)
+    }
+
+    /// Repeats a call while its node cannot be reached, for at most the command's timeout.
+    pub async fn call<T>(&self, call: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T, Refusal> {
+        let deadline = self.cluster.deadline();
+        loop {
+            match once(deadline, call()).await {
+                Err(Refusal::Unavailable(_)) if Instant::now() + ASK_AGAIN < deadline => {}
+                answered => return answered,
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+
+    pub fn failure(&self, what: &str, address: &str, refusal: &Refusal) -> Failure {
+        self.cluster.failure_at(what, address, refusal)
+    }
+}
+
+/// Makes a call without repeating it.
+pub async fn once<T>(deadline: Instant, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Refusal> {
+    match tokio::time::timeout_at(deadline, call).await {
+        Ok(answer) => answer.map(Response::into_inner).map_err(Refusal::from_status),
+        Err(_) => Err(Refusal::Unavailable("no answer in time".to_owned())),
+    }
+}
+
+impl Survey {
+    /// Asks the nodes at `addresses`, then all others that the newest view lists, except those named in `without`.
+    pub async fn take(caller: &Caller<'_>, addresses: &[String], without: &[String]) -> Result<Self, Failure> {
+        let (mut survey, mut silent) = (Self::default(), BTreeMap::new());
+        let mut due: BTreeSet<String> = addresses.iter().cloned().collect();
+        let mut asked = BTreeSet::new();
+        while !due.is_empty() {
+            let answers =
+                join_all(due.iter().map(|address| {
+                    caller.call(async || caller.data_node(address).survey(wire::SurveyRequest {}).await)
+                }));
+            for (address, answer) in due.iter().cloned().zip(answers.await) {
+                match answer {
+                    Ok(found) => survey.add(Witness { address, found })?,
+                    Err(refusal) => drop(silent.insert(address, refusal)),
+                }
+            }
+            survey.read_newest(caller).await?;
+            asked.append(&mut due);
+            due = survey.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
+        }
+        if let Some((address, refusal)) = silent.iter().next().filter(|_| survey.witnesses.is_empty()) {
+            return Err(caller.failure("ask the data node", address, refusal));
+        }
+        if let Some(Node { name, address, .. }) = survey.missing(without).next() {
+            let reason = silent.get(address).map_or("another node is there".to_owned(), Refusal::to_string);
+            return Err(Failure::failed(format!(
+                "data node \"{name}\" does not answer at {address}: {reason}; start it, name its new address in \
+                 --data-nodes, or give it up for good with --without {name}"
+            )));
+        }
+        survey.given_up = survey.absent().map(|node| node.id).collect();
+        survey.check(without).map_err(Failure::failed).map(|()| survey)
+    }
+
+    fn add(&mut self, witness: Witness) -> Result<(), Failure> {
+        let Witness { address, found } = &witness;
+        if !self.witnesses.is_empty() && found.cluster_id != self.cluster_id {
+            let (other, own) = (&found.cluster_id, &self.cluster_id);
+            return Err(Failure::failed(format!(
+                "{address} is a node of cluster {other}, others are of cluster {own}"
+            )));
+        }
+        self.cluster_id.clone_from(&found.cluster_id);
+        if let Some(twin) = self.witnesses.get(&NodeId(found.node)) {
+            let (node, other) = (found.node, &twin.address);
+            return Err(Failure::failed(format!("node {node} answers at {other} and at {address}; only one may")));
+        }
+        self.witnesses.insert(NodeId(found.node), witness);
+        Ok(())
+    }
+
+    async fn read_newest(&mut self, caller: &Caller<'_>) -> Result<(), Failure> {
+        let newest = self.witnesses.values().max_by_key(|witness| witness.found.view_version);
+        let Some(Witness { address, .. }) = newest.filter(|of| of.found.view_version > self.view.version().0) else {
+            return Ok(());
+        };
+        let read = async {
+            let whole = caller.call(async || caller.data_node(address).read_view(wire::ReadViewRequest {}).await);
+            let view = CatalogView::default().apply(&CatalogDelta::try_from(whole.await?)?);
+            view.map_err(|gap| Refusal::Protocol(gap.to_string()))
+        };
+        self.view = read.await.map_err(|refusal| caller.failure("read the catalog", address, &refusal))?;
+        Ok(())
+    }
+
+    /// The data nodes of the view that have not answered.
+    fn absent(&self) -> impl Iterator<Item = &Node> {
+        self.view.data_nodes().map(|node| &**node).filter(|node| !self.witnesses.contains_key(&node.id))
+    }
+
+    /// The data nodes that must still answer.
+    fn missing<'a>(&'a self, without: &'a [String]) -> impl Iterator<Item = &'a Node> {
+        self.absent().filter(|node| !without.contains(&node.name) && !self.was_given_up(node.id))
+    }
+
+    fn was_given_up(&self, node: NodeId) -> bool {
+        self.view.setting(&era::given_up(node)).is_some()
+    }
+
+    /// Checks that the view includes everything that any of the nodes has acted on.
+    fn check(&self, without: &[String]) -> Result<(), String> {
+        let version = self.view.version();
+        if version == CatalogVersion(0) {
+            return Err(
+                "no data node that answers has a readable copy of the catalog; name more in --data-nodes".into()
+            );
+        }
+        if let Some(name) = without.iter().find(|name| !self.view.data_nodes().any(|node| node.name == **name)) {
+            return Err(format!("--without: there is no data node \"{name}\""));
+        }
+        for (id, Witness { address, found }) in &self.witnesses {
+            let Some(node) = self.view.node(*id).filter(|_| !self.was_given_up(*id)) else {
+                return Err(format!("node {id} at {address} is not part of the cluster; leave it out of --data-nodes"));
+            };
+            let (name, seen) = (&node.name, CatalogVersion(found.seen_version));
+            let doubt = if without.contains(name) {
+                "is to be given up, but still runs".to_owned()
+            } else if seen > version {
+                format!("has acted on catalog version {seen}, but the newest readable copy has version {version}")
+            } else if self.view.era_at(seen).0 != found.seen_era {
+                "has followed another history of the catalog than the node with the newest copy".to_owned()
+            } else if found.incarnation < node.incarnation.0 {
+                "runs on an old copy of its folder".to_owned()
+            } else {
+                continue;
+            };
+            return Err(format!(
+                "data node \"{name}\" {doubt}; to recover without it, stop it and add --without {name}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn fences(&self) -> impl Iterator<Item = &wire::FenceState> {
+        self.witnesses.values().filter_map(|witness| witness.found.fence.as_ref())
+    }
+
+    /// The highest generation that any of the nodes knows.
+    pub fn generation(&self) -> u64 {
+        let fenced = self.fences().filter_map(|fence| fence.generation).map(|generation| generation.number);
+        fenced.fold(Recovered::of(self.view.setting(era::RECOVERED)).generation, Ord::max)
+    }
+
+    /// What the operator must know before a recovery.
+    pub fn findings(&self) -> String {
+        let mut nodes = Table::new(&["data node", "address", "chunks", "catalog version"]);
+        for node in self.view.data_nodes() {
+            let (address, version) = match self.witnesses.get(&node.id) {
+                Some(Witness { address, found }) if found.view_version == 0 => (address, "none".to_owned()),
+                Some(Witness { address, found }) => (address, found.view_version.to_string()),
+                None => (&node.address, "given up".to_owned()),
+            };
+            let chunks = self.view.chunks_on(node.id).count().to_string();
+            nodes.push(vec![node.name.clone(), address.clone(), chunks, version]);
+        }
+        let (version, tables, chunks) = (self.view.version(), self.view.tables().count(), self.view.chunks().count());
+        let head =
+            format!("cluster  {}\ncatalog  version {version}, tables: {tables}, chunks: {chunks}", self.cluster_id);
+        format!("{head}\n\n{nodes}{}", self.losses())
+    }
+
+    fn losses(&self) -> String {
+        if self.given_up.is_empty() {
+            return String::new();
+        }
+        let mut text =
+            "\nA node that is given up can never return. Rows that only it has acknowledged are lost, also in \
+                        chunks that have other copies.\n"
+                .to_owned();
+        let is_lost = |chunk: &Chunk| chunk.in_sync.iter().all(|node| self.given_up.contains(node));
+        for table in self.view.tables() {
+            let count = self.view.chunks_of(table.id).filter(|chunk| is_lost(chunk)).count();
+            if count > 0 {
+                text += &format!("No copy is left of {count} of the chunks of {}.{}.\n", table.namespace, table.name);
+            }
+        }
+        text
+    }
+}
