@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::AMBIGUOUS_COLUMN;
 use super::program::OnConflict;
 use super::reading::{ahead, spelling};
 use crate::name::{Name, identifier, object_name};
+use crate::output_names::column_name;
 use crate::tokens::{Cursor, offset_of, tokenize};
 use crate::trees::parse_sql;
 use crate::walk::Walk;
@@ -90,13 +91,41 @@ struct Candidate {
     is_value: bool,
 }
 
+/// A table, subquery or function whose rows a statement reads.
+#[derive(Clone, PartialEq)]
+struct Relation {
+    /// The alias, or else the table's name as it is written.
+    name: Option<Name>,
+    columns: Vec<String>,
+    /// Whether there may be further columns, as in the result of a function.
+    has_more: bool,
+}
+
+impl Relation {
+    /// Whether a dotted name means a column or the whole row.
+    fn has(&self, parts: &[String]) -> bool {
+        let is_named = |name: &String| self.name.as_ref().is_some_and(|own| own.name == *name);
+        let is_within = |column: &String| column == "*" || self.has_more || self.columns.contains(column);
+        match parts {
+            [name] => self.columns.contains(name) || is_named(name),
+            [name, column] => is_named(name) && is_within(column),
+            [schema, name, column] => {
+                self.name.as_ref().is_some_and(|own| own.schema.as_ref() == Some(schema))
+                    && is_named(name)
+                    && is_within(column)
+            }
+            _ => false,
+        }
+    }
+}
+
 struct Finder<'a> {
     scope: &'a Scope<'a>,
     candidates: BTreeMap<Location, Candidate>,
-    /// Columns of the enclosing statements and SELECTs.
-    visible: Vec<Vec<String>>,
-    /// Columns of the SELECTs whose FROM is being visited.
-    hidden: Vec<Vec<String>>,
+    /// Relations of the enclosing statements and SELECTs.
+    visible: Vec<Vec<Relation>>,
+    /// Relations of the SELECTs whose FROM is being visited.
+    hidden: Vec<Vec<Relation>>,
     ctes: HashMap<String, Vec<String>>,
 }
 
@@ -168,19 +197,59 @@ impl Finder<'_> {
         }
     }
 
-    fn columns_of(&self, from: &[TableWithJoins]) -> Vec<String> {
+    fn relations_of(&self, from: &[TableWithJoins]) -> Vec<Relation> {
         let tables =
             from.iter().flat_map(|of| std::iter::once(&of.relation).chain(of.joins.iter().map(|join| &join.relation)));
-        tables.flat_map(|table| self.columns_of_table(table)).collect()
+        tables.flat_map(|table| self.relations_of_table(table)).collect()
     }
 
-    fn columns_of_table(&self, table: &TableFactor) -> Vec<String> {
-        match table {
-            TableFactor::Table { name, alias, args: None, .. } => renamed(self.columns_of_name(name), alias.as_ref()),
-            TableFactor::Derived { subquery, alias, .. } => renamed(self.outputs(&subquery.body), alias.as_ref()),
-            TableFactor::NestedJoin { table_with_joins, .. } => self.columns_of(std::slice::from_ref(table_with_joins)),
-            TableFactor::Table { alias: Some(alias), .. } | TableFactor::UNNEST { alias: Some(alias), .. } => {
-                renamed(vec![identifier(&alias.name)], Some(alias))
+    fn relations_of_table(&self, table: &TableFactor) -> Vec<Relation> {
+        let aliased = |columns, alias: Option<&ast::TableAlias>| Relation {
+            name: alias.map(|alias| Name { schema: None, name: identifier(&alias.name) }),
+            columns: renamed(columns, alias),
+            has_more: false,
+        };
+        vec![match table {
+            TableFactor::Table { name, alias: None, args: None, .. } => self.relation(name, None),
+            TableFactor::Table { name, alias, args: None, .. } => aliased(self.columns_of_name(name), alias.as_ref()),
+            TableFactor::Derived { subquery, alias, .. } => aliased(self.outputs(&subquery.body), alias.as_ref()),
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                let inner = self.relations_of(std::slice::from_ref(table_with_joins));
+                let Some(alias) = alias else { return inner };
+                aliased(inner.into_iter().flat_map(|of| of.columns).collect(), Some(alias))
+            }
+            TableFactor::Table { alias: Some(alias), .. }
+            | TableFactor::Function { alias: Some(alias), .. }
+            | TableFactor::UNNEST { alias: Some(alias), .. } => {
+                Relation { has_more: alias.columns.is_empty(), ..aliased(vec![identifier(&alias.name)], Some(alias)) }
+            }
+            _ => aliased(Vec::new(), None),
+        }]
+    }
+
+    fn relation(&self, name: &ast::ObjectName, alias: Option<String>) -> Relation {
+        let shown = alias.map(|name| Name { schema: None, name }).or_else(|| object_name(name).ok());
+        Relation { name: shown, columns: self.columns_of_name(name), has_more: false }
+    }
+
+    /// The relations that the clauses of a statement see.
+    fn relations_of_statement(&self, statement: &ast::Statement) -> Vec<Relation> {
+        use ast::FromTable::{WithFromKeyword, WithoutKeyword};
+        use ast::UpdateTableFromKind::{AfterSet, BeforeSet};
+        match statement {
+            ast::Statement::Update(update) => {
+                let others = update.from.iter().flat_map(|(AfterSet(from) | BeforeSet(from))| self.relations_of(from));
+                self.relations_of_table(&update.table.relation).into_iter().chain(others).collect()
+            }
+            ast::Statement::Delete(delete) => {
+                let (WithFromKeyword(from) | WithoutKeyword(from)) = &delete.from;
+                [self.relations_of(from), self.relations_of(delete.using.as_deref().unwrap_or_default())].concat()
+            }
+            ast::Statement::Merge(merge) => {
+                [self.relations_of_table(&merge.source), self.relations_of_table(&merge.table)].concat()
+            }
+            ast::Statement::Insert(ast::Insert { table: ast::TableObject::TableName(name), table_alias, .. }) => {
+                vec![self.relation(name, table_alias.as_ref().map(|alias| identifier(&alias.alias)))]
             }
             _ => Vec::new(),
         }
@@ -196,32 +265,30 @@ impl Finder<'_> {
     }
 
     fn outputs(&self, body: &SetExpr) -> Vec<String> {
-        let select = match body {
-            SetExpr::Select(select) => select,
+        let (items, relations) = match body {
+            SetExpr::Select(select) => (Some(&select.projection), self.relations_of(&select.from)),
             SetExpr::Query(query) => return self.outputs(&query.body),
             SetExpr::SetOperation { left, .. } => return self.outputs(left),
+            SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement) => {
+                (returning(statement), self.relations_of_statement(statement))
+            }
             _ => return Vec::new(),
         };
         let names = |item: &SelectItem| match item {
-            SelectItem::ExprWithAlias { alias: name, .. } | SelectItem::UnnamedExpr(Expr::Identifier(name)) => {
-                vec![identifier(name)]
+            SelectItem::ExprWithAlias { alias, .. } => vec![identifier(alias)],
+            // A word with a dot stands for a field of a record, and is named after the field.
+            SelectItem::UnnamedExpr(expr) => column_name(expr).rsplit('.').take(1).map(str::to_owned).collect(),
+            SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) => {
+                relations.iter().flat_map(|of| of.columns.clone()).collect()
             }
-            SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => {
-                parts.last().map(identifier).into_iter().collect()
-            }
-            SelectItem::UnnamedExpr(Expr::Function(call)) => {
-                object_name(&call.name).map(|name| name.name).into_iter().collect()
-            }
-            SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) => self.columns_of(&select.from),
             _ => Vec::new(),
         };
-        // Words with a dot stand for fields of records.
-        select.projection.iter().flat_map(names).filter(|name| !name.contains('.')).collect()
+        items.into_iter().flatten().flat_map(names).collect()
     }
 
-    /// Visits a part ahead of its turn, with columns that only this part sees.
-    fn visit_with(&mut self, part: &impl Visit, columns: Vec<String>) -> ControlFlow<String> {
-        self.visible.push(columns);
+    /// Visits a part ahead of its turn, with relations that only this part sees.
+    fn visit_with(&mut self, part: &impl Visit, relations: Vec<Relation>) -> ControlFlow<String> {
+        self.visible.push(relations);
         part.walk(self)?;
         self.visible.pop();
         ControlFlow::Continue(())
@@ -233,30 +300,16 @@ impl Visitor for Finder<'_> {
     type Break = String;
 
     fn pre_visit_statement(&mut self, statement: &ast::Statement) -> ControlFlow<String> {
-        use ast::FromTable::{WithFromKeyword, WithoutKeyword};
-        use ast::UpdateTableFromKind::{AfterSet, BeforeSet};
-        let columns = match statement {
-            ast::Statement::Update(update) => {
-                let others = update.from.iter().flat_map(|(AfterSet(from) | BeforeSet(from))| self.columns_of(from));
-                others.chain(self.columns_of_table(&update.table.relation)).collect()
-            }
-            ast::Statement::Delete(delete) => {
-                let (WithFromKeyword(from) | WithoutKeyword(from)) = &delete.from;
-                [self.columns_of(from), self.columns_of(delete.using.as_deref().unwrap_or_default())].concat()
-            }
-            ast::Statement::Merge(merge) => {
-                [self.columns_of_table(&merge.table), self.columns_of_table(&merge.source)].concat()
-            }
-            ast::Statement::Insert(insert) => {
-                if let ast::TableObject::TableName(name) = &insert.table {
-                    self.visit_with(&insert.on, self.columns_of_name(name))?;
-                    self.visit_with(&insert.returning, self.columns_of_name(name))?;
-                }
-                Vec::new()
-            }
-            _ => Vec::new(),
-        };
-        self.visible.push(columns);
+        let mut relations = self.relations_of_statement(statement);
+        // The rows to insert do not see their table.
+        if let ast::Statement::Insert(insert) = statement {
+            let target = std::mem::take(&mut relations);
+            let name = Some(Name { schema: None, name: "excluded".to_owned() });
+            let excluded = target.iter().map(|of| Relation { name: name.clone(), ..of.clone() });
+            self.visit_with(&insert.on, excluded.chain(target.clone()).collect())?;
+            self.visit_with(&insert.returning, target)?;
+        }
+        self.visible.push(relations);
         ControlFlow::Continue(())
     }
 
@@ -274,7 +327,7 @@ impl Visitor for Finder<'_> {
             keys.iter().for_each(|key| self.note_key(&key.expr, &outputs));
         }
         match query.body.as_ref() {
-            SetExpr::Select(select) => self.visit_with(&query.order_by, self.columns_of(&select.from))?,
+            SetExpr::Select(select) => self.visit_with(&query.order_by, self.relations_of(&select.from))?,
             SetExpr::Values(values) => {
                 values.rows.iter().flat_map(|row| &row.content).for_each(|cell| self.note_item(cell, false))
             }
@@ -296,7 +349,7 @@ impl Visitor for Finder<'_> {
         if let Some(ast::Distinct::On(keys)) = &select.distinct {
             keys.iter().for_each(|key| self.note_key(key, &outputs));
         }
-        self.visible.push(self.columns_of(&select.from));
+        self.visible.push(self.relations_of(&select.from));
         ControlFlow::Continue(())
     }
 
@@ -307,10 +360,10 @@ impl Visitor for Finder<'_> {
 
     fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<String> {
         let all = self.visible.pop().unwrap_or_default();
-        // Functions and LATERAL subqueries see the other tables of their FROM.
-        let own = self.columns_of_table(table);
+        // Functions and LATERAL subqueries see the earlier tables of their FROM.
+        let own = self.relations_of_table(table);
         let is_lateral = !matches!(table, TableFactor::Derived { lateral: false, .. });
-        self.visible.push(all.iter().filter(|name| is_lateral && !own.contains(name)).cloned().collect());
+        self.visible.push(all.iter().take_while(|of| is_lateral && !own.contains(of)).cloned().collect());
         self.hidden.push(all);
         ControlFlow::Continue(())
     }
@@ -324,7 +377,7 @@ impl Visitor for Finder<'_> {
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<String> {
         let Expr::Identifier(name) = expr else { return ControlFlow::Continue(()) };
         let Some(candidate) = self.candidates.get_mut(&name.span.start) else { return ControlFlow::Continue(()) };
-        let is_column = matches!(candidate.parts.as_slice(), [name] if self.visible.iter().any(|of| of.contains(name)));
+        let is_column = self.visible.iter().flatten().any(|relation| relation.has(&candidate.parts));
         match self.scope.on_conflict {
             OnConflict::Error if is_column => return ControlFlow::Break(identifier(name)),
             OnConflict::Column if is_column => drop(self.candidates.remove(&name.span.start)),
@@ -356,6 +409,15 @@ fn usage(before: &[TokenWithSpan], behind: &Cursor) -> Usage {
         ["is", "null", _] => Usage::IsNull,
         ["is", "not", "null"] => Usage::IsNotNull,
         _ => Usage::Wplaceholder,
+    }
+}
+
+fn returning(statement: &ast::Statement) -> Option<&Vec<SelectItem>> {
+    match statement {
+        ast::Statement::Insert(insert) => insert.returning.as_ref(),
+        ast::Statement::Update(update) => update.returning.as_ref(),
+        ast::Statement::Delete(delete) => delete.returning.as_ref(),
+        _ => None,
     }
 }
 
