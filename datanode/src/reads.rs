@@ -113,7 +113,7 @@ impl Inner {
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
             .await?;
-        let mut chunks = Vec::with_capacity(begun.len());
+        let (mut chunks, mut orphan) = (Vec::with_capacity(begun.len()), None);
         for Undecided { chunk, stages } in begun {
             let mut resolved = Vec::new();
             for (transaction, _) in stages {
@@ -126,9 +126,7 @@ impl Inner {
                     // The stage may have been decided since it was listed, so the chunk is listed again.
                     Some(Heard::HolderGone) => {
                         self.presume_aborted(shard, chunk, transaction).await?;
-                        return Err(Refusal::OutcomeUnknown(format!(
-                            "the holder of transaction {transaction} is gone"
-                        )));
+                        orphan = Some(transaction);
                     }
                     // Undecided, or unknown to the holder. The question has raised the holder's `max_read` to the
                     // snapshot, so a later commit lies above the snapshot and is not visible to this read.
@@ -137,7 +135,10 @@ impl Inner {
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
         }
-        Ok(chunks)
+        match orphan {
+            Some(orphan) => Err(Refusal::OutcomeUnknown(format!("the holder of transaction {orphan} is gone"))),
+            None => Ok(chunks),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo, WriteMode};
+use meridian_proto::catalog::ChunkState;
 use meridian_proto::{
     CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TransactionId, Ts, WIRE_VERSION, wire,
 };
@@ -313,11 +314,16 @@ impl Inner {
             let is_known = view.chunk(holder).is_some() || view.dropping(holder).is_some();
             return if is_known { Err(Refusal::Unavailable("a newer view".to_owned())) } else { Ok(Heard::HolderGone) };
         };
+        // A holder that an older release has dropped has lost its files, and takes every transaction for aborted.
+        let heard = |outcome| match outcome {
+            Outcome::Aborted if chunk.state == ChunkState::Dropping => Heard::HolderGone,
+            outcome => Heard::Outcome(outcome),
+        };
         let reference = ChunkRef { chunk: holder, epoch: chunk.epoch };
         if chunk.primary == self.node {
             let version = view.version();
             let call = OutcomeCall { version, holder: reference, transaction, snapshot };
-            return self.outcome(call).await.map(Heard::Outcome);
+            return self.outcome(call).await.map(heard);
         }
         let request = wire::OutcomeRequest {
             wire_version: WIRE_VERSION,
@@ -328,7 +334,7 @@ impl Inner {
         };
         let response = self.cluster.outcome(chunk.primary, request, deadline);
         let response = self.cluster.at_primary(chunk.primary, holder, response).await;
-        outcome_of(response.map_err(|error| error.refusal)?).map(Heard::Outcome)
+        outcome_of(response.map_err(|error| error.refusal)?).map(heard)
     }
 
     pub(crate) async fn status(&self) -> wire::DataNodeStatusResponse {
@@ -352,7 +358,8 @@ impl Inner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     Outcome(Outcome),
-    /// The holder's chunk was dropped, after it had told all participants its decisions (R14).
+    /// The holder's chunk was dropped, and knows of no commit. It has told all participants its decisions, or never
+    /// will commit (R14).
     HolderGone,
 }
 
