@@ -7,7 +7,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/meridian/v1/datanode.proto",
         "proto/meridian/v1/replication.proto",
         "proto/meridian/v1/sessions.proto",
+        "proto/meridian/v1/time_marks.proto",
         "proto/meridian/v1/recovery.proto",
+        "proto/meridian/v1/backup.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()
@@ -15,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".meridian.v1.ScanResponse.batch")
         .bytes(".meridian.v1.ReplicaAppend.records")
         .bytes(".meridian.v1.SegmentPart.contents")
+        .btree_map(".meridian.v1.Alterations")
         .compile_fds(descriptors)?;
     for file in files {
         println!("cargo::rerun-if-changed={file}");

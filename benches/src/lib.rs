@@ -5,7 +5,7 @@
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 //! `sdk` loads and reads over gRPC. `catalog` measures the catalog of a large cluster.
-//! `hypertables` measures retention, continuous aggregates and gap filling.
+//! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
 
 pub mod digest;
 pub mod report;
@@ -20,6 +20,7 @@ pub mod hypertables;
 pub mod mixed;
 pub mod planning;
 pub mod process;
+pub mod backup;
 pub mod queries;
 pub mod sdk;
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use benches::backup::{self, Backups};
 #[cfg(feature = "engine")]
 use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
@@ -195,6 +196,22 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Starts nodes in a temporary folder: backup and restore beside cp, a second backup, INSERTs meanwhile, memory.
+    Backup {
+        #[command(flatten)]
+        disk: Disk,
+        /// The meridian binary; the one beside this by default.
+        #[arg(long)]
+        binary: Option<PathBuf>,
+        #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+        rows: u64,
+        /// Compress the loaded rows first.
+        #[arg(long)]
+        compress: bool,
+        /// Of the INSERTs alone, and of those during backups.
+        #[arg(long, default_value_t = 10)]
+        seconds: u64,
+    },
     /// Prints the SQL of the query set as JSON, for other programs.
     Sql {
         #[command(flatten)]
@@ -233,7 +250,6 @@ struct GrpcServer {
     json: bool,
 }
 
-#[cfg(feature = "engine")]
 #[derive(Args)]
 struct Disk {
     /// Where a temporary folder is made; its disk is what is measured.
@@ -347,6 +363,11 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::Idle { binary, seconds, json } => {
             report::print(&process::run(binary, Duration::from_secs(seconds)).await?, json);
+        }
+        Command::Backup { disk, binary, rows, compress, seconds } => {
+            let phase = Duration::from_secs(seconds.max(1));
+            let backups = Backups { binary, folder: disk.folder, rows, compress, phase };
+            report::print(&backup::run(&backups).await?, disk.json);
         }
         Command::Sql { shape, runs } => println!("{}", queries::sql(shape.workload(), runs.max(1))),
         Command::Time { server } => {

@@ -1,4 +1,4 @@
-//! Measures an idle node: time until it answers SQL, CPU usage, resident memory.
+//! Starts a node, and measures it when it is idle: time until it answers SQL, CPU usage, resident memory.
 
 use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
@@ -13,23 +13,27 @@ use crate::report::Figure;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after a start until the node counts as idle.
 const SETTLE: Duration = Duration::from_secs(3);
+/// A node has no work left when it takes less than this share of a core for this long.
+const IDLE_SHARE: f64 = 0.1;
+const IDLE_SPAN: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Starts a node in a new folder, and measures it for `idle`.
 pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>, Error> {
     let binary = binary.map_or_else(sibling, Ok)?;
     let folder = tempfile::tempdir()?;
     let first = Instant::now();
-    let node = Node::start(&binary, folder.path())?;
+    let node = Node::start(&binary, folder.path(), &[])?;
     node.wait_for_sql().await?;
     let first_start = first.elapsed();
     tokio::time::sleep(SETTLE).await;
     let (cpu_before, since) = (cpu_seconds(node.child.id())?, Instant::now());
     tokio::time::sleep(idle).await;
     let cpu = (cpu_seconds(node.child.id())? - cpu_before) / since.elapsed().as_secs_f64();
-    let memory = resident_bytes(node.child.id())?;
+    let memory = memory_bytes(node.child.id(), "VmRSS:")?;
     drop(node);
     let second = Instant::now();
-    let node = Node::start(&binary, folder.path())?;
+    let node = Node::start(&binary, folder.path(), &[])?;
     node.wait_for_sql().await?;
     Ok(vec![
         Figure::new("first start until SQL answers", first_start.as_secs_f64(), "s"),
@@ -39,7 +43,7 @@ pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>,
     ])
 }
 
-struct Node {
+pub(crate) struct Node {
     child: Child,
     sql: String,
     /// Absent in releases before the SDK.
@@ -56,7 +60,7 @@ impl TestNode {
     /// Starts the binary in the caller's folder. Returns when it answers SQL.
     pub fn start() -> Result<Self, Error> {
         let folder = tempfile::tempdir()?;
-        let node = Node::start(&sibling()?, folder.path())?;
+        let node = Node::start(&sibling()?, folder.path(), &[])?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(node.wait_for_sql())?;
         Ok(Self { node, _folder: folder })
@@ -64,7 +68,7 @@ impl TestNode {
 
     #[must_use]
     pub fn url(&self) -> String {
-        format!("postgresql://meridian@{}/meridian", self.node.sql)
+        self.node.url()
     }
 
     #[must_use]
@@ -74,12 +78,14 @@ impl TestNode {
 }
 
 impl Node {
-    fn start(binary: &Path, folder: &Path) -> Result<Self, Error> {
+    /// `keys` are configuration keys, as KEY=VALUE.
+    pub fn start(binary: &Path, folder: &Path, keys: &[String]) -> Result<Self, Error> {
         let any = "127.0.0.1:0";
         let mut child = Command::new(binary)
             .args(["start", "--json", "--sql-listen", any, "--cluster-listen", any, "--admin-listen", any])
             .arg("--data-dir")
             .arg(folder.join("node"))
+            .args(keys.iter().map(|pair| format!("--set={pair}")))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -92,8 +98,35 @@ impl Node {
         Ok(Self { child, sql, grpc: announced["grpc"].as_str().map(str::to_owned) })
     }
 
-    async fn wait_for_sql(&self) -> Result<(), Error> {
-        let url = format!("postgresql://meridian@{}/meridian", self.sql);
+    pub fn url(&self) -> String {
+        format!("postgresql://meridian@{}/meridian", self.sql)
+    }
+
+    /// Waits until flushes and compactions have ended.
+    pub async fn wait_until_idle(&self) -> Result<(), Error> {
+        let deadline = Instant::now() + IDLE_TIMEOUT;
+        while Instant::now() < deadline {
+            let before = cpu_seconds(self.child.id())?;
+            tokio::time::sleep(IDLE_SPAN).await;
+            if cpu_seconds(self.child.id())? - before < IDLE_SHARE * IDLE_SPAN.as_secs_f64() {
+                return Ok(());
+            }
+        }
+        Err("the node does not become idle".into())
+    }
+
+    /// Sets the peak of the resident memory to the present bytes, and returns them (proc(5), `clear_refs`).
+    pub fn reset_peak(&self) -> Result<u64, Error> {
+        std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5")?;
+        self.peak_bytes()
+    }
+
+    pub fn peak_bytes(&self) -> Result<u64, Error> {
+        memory_bytes(self.child.id(), "VmHWM:")
+    }
+
+    pub async fn wait_for_sql(&self) -> Result<(), Error> {
+        let url = self.url();
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Ok((client, connection)) = tokio_postgres::connect(&url, NoTls).await {
@@ -121,7 +154,7 @@ impl Drop for Node {
 }
 
 /// The binary beside this one.
-fn sibling() -> Result<PathBuf, Error> {
+pub(crate) fn sibling() -> Result<PathBuf, Error> {
     let own = std::env::current_exe()?;
     let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("meridian")).find(|path| path.exists());
     found.ok_or_else(|| "no meridian binary beside this one; name it with --binary".into())
@@ -137,9 +170,10 @@ fn cpu_seconds(pid: u32) -> Result<f64, Error> {
     Ok(ticks / TICKS_PER_SECOND)
 }
 
-fn resident_bytes(pid: u32) -> Result<u64, Error> {
+/// A field of `/proc/pid/status`.
+fn memory_bytes(pid: u32, field: &str) -> Result<u64, Error> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).ok_or("no VmRSS")?;
-    let kib: u64 = line.split_whitespace().nth(1).ok_or("an empty VmRSS")?.parse()?;
+    let line = status.lines().find(|line| line.starts_with(field)).ok_or("the process has no memory")?;
+    let kib: u64 = line.split_whitespace().nth(1).ok_or("an empty field of memory")?.parse()?;
     Ok(kib * 1024)
 }

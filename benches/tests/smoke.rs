@@ -148,6 +148,16 @@ fn a_shard_is_measured_and_gives_back_what_was_written() {
 }
 
 #[test]
+fn backups_and_restores_are_measured_beside_cp() {
+    let found = figures(&["backup", "--rows", "20000", "--seconds", "1"]);
+    for figure in ["backup / cp", "restore / cp", "restore, peak memory", "insert p99, during a backup / quiet"] {
+        assert!(value(&found, figure) > 0.0, "{figure}");
+    }
+    assert!(value(&found, "first backup") > 0.25, "two random doubles a row");
+    assert!(value(&found, "after 1 % new rows, sent / first") > 0.0);
+}
+
+#[test]
 fn an_idle_node_is_measured() {
     let idle = figures(&["idle", "--seconds", "1"]);
     assert!(value(&idle, "first start until SQL answers") > 0.0);

@@ -41,6 +41,7 @@ mod reads;
 mod changes;
 mod lock_calls;
 mod invalidations;
+mod images;
 mod grpc;
 mod retire;
 mod orders;

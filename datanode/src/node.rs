@@ -17,8 +17,10 @@ use meridian_proto::era::OlderCatalog;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::data_node_server::DataNodeServer;
+use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
+use meridian_store::Locations;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -26,6 +28,7 @@ use tracing::{info, warn};
 
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
+use crate::images::ImagesService;
 use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
 use crate::orders::{Reporter, Sweeper};
 use crate::probe::{probe_io_uring, raise_open_files};
@@ -176,7 +179,7 @@ impl DataNode {
             options.replication,
         );
         let healer = Arc::clone(&replication.healer);
-        let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&roles), healer, runtimes);
+        let service = Service::new(&identity, cluster.clone(), Arc::clone(&roles), healer, runtimes);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
         let reporter = Reporter {
@@ -247,6 +250,12 @@ impl DataNode {
     #[must_use]
     pub fn replication_service(&self) -> ReplicationServer<ReplicationService> {
         self.replication.service()
+    }
+
+    /// The tonic service for backups and restores.
+    #[must_use]
+    pub fn images_service(&self, locations: Locations) -> ImagesServer<ImagesService> {
+        ImagesServer::new(ImagesService::new(&self.service, locations)).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The service for callers in this process.

@@ -10,6 +10,7 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo, WriteMode};
+use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;
 use meridian_proto::{
     CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TransactionId, Ts, WIRE_VERSION, wire,
@@ -20,6 +21,7 @@ use tracing::debug;
 
 use crate::bridge::{Lane, ShardHandle};
 use crate::floor;
+use crate::identity::Identity;
 use crate::locks::{Locks, lost_locks};
 use crate::maintenance::{Rewrite, sizes_on};
 use crate::pending_rows::PendingRowsStore;
@@ -48,6 +50,7 @@ pub struct Service(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) node: NodeId,
+    pub(crate) cluster_id: ClusterId,
     incarnation: Incarnation,
     pub(crate) cluster: Cluster,
     pub(crate) roles: Arc<ReplicaRoles>,
@@ -69,13 +72,13 @@ pub(crate) struct Inner {
 impl Service {
     #[must_use]
     pub fn new(
-        node: NodeId,
-        incarnation: Incarnation,
+        identity: &Identity,
         cluster: Cluster,
         roles: Arc<ReplicaRoles>,
         healer: Arc<Healer>,
         runtimes: Vec<Arc<RuntimeEnv>>,
     ) -> Self {
+        let Identity { cluster: cluster_id, node, incarnation, .. } = *identity;
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         let write_bytes = roles.shards().iter().map(|_| room()).collect();
         let rewrites = roles.shards().iter().map(|_| Semaphore::new(1)).collect();
@@ -84,6 +87,7 @@ impl Service {
         let pending = PendingRowsStore::new(incarnation, roles.shards().len());
         Self(Arc::new(Inner {
             node,
+            cluster_id,
             incarnation,
             cluster,
             roles,

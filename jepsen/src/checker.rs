@@ -7,14 +7,21 @@ mod register;
 mod bank;
 mod cycles;
 mod lists;
+mod backups;
 #[cfg(test)]
 mod tests;
 
-use crate::history::Operation;
+use crate::history::{Backup, Operation};
 pub use violations::{Anomaly, Violations};
 
-/// Checks operations, which are in the order of their ends.
-pub fn check(operations: &[Operation]) -> Violations {
+/// The reads of the backups come last, so that the operations keep the numbers that they have in the history.
+pub fn check_with_backups(operations: &[Operation], backups: &[Backup]) -> Violations {
+    let mut violations = check(&[operations, &backups::reads(operations, backups)].concat());
+    backups::check(backups, &mut violations);
+    violations
+}
+
+fn check(operations: &[Operation]) -> Violations {
     let mut violations = Violations::default();
     append::check(operations, &mut violations);
     register::check(operations, &mut violations);

@@ -19,6 +19,9 @@ pub struct History {
     pub start_unix_us: u64,
     /// In the order of their ends.
     pub operations: Vec<Operation>,
+    /// In the order of their calls.
+    #[serde(default)]
+    pub backups: Vec<Backup>,
     pub faults: Vec<Fault>,
     /// The time at which the clients were told to stop.
     pub end_us: u64,
@@ -34,6 +37,28 @@ pub struct Operation {
     pub end_us: u64,
     pub call: Call,
     pub outcome: Outcome,
+    /// The backup from which this was read.
+    #[serde(skip)]
+    pub backup: Option<String>,
+}
+
+/// A call of `backup_cluster`. Here any error of the server counts as failed, and a call without an answer as unknown.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    pub name: String,
+    pub gateway: usize,
+    pub start_us: u64,
+    pub end_us: u64,
+    pub outcome: Outcome,
+    /// `None` if the store did not list it after the run.
+    pub stored: Option<Stored>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stored {
+    pub number: u64,
+    /// Reads of all restored rows, or why the backup could not be verified or restored.
+    pub reads: Result<Vec<(Call, Rows)>, String>,
 }
 
 /// A request. Ids and written values are positive, and unique within their workload.
@@ -132,10 +157,7 @@ impl Operation {
     }
 
     pub fn error(&self) -> Option<&str> {
-        match &self.outcome {
-            Outcome::Acknowledged(_) => None,
-            Outcome::Failed(error) | Outcome::Unknown(error) => Some(error),
-        }
+        self.outcome.error()
     }
 
     pub fn has_failed(&self) -> bool {
@@ -146,6 +168,21 @@ impl Operation {
     pub fn is_progress_of(&self, workload: Workload) -> bool {
         let is_narrow = matches!(self.call, Call::Append { rows: 1, .. });
         self.call.workload() == workload && self.call.is_write() && !is_narrow && self.rows().is_some()
+    }
+}
+
+impl Backup {
+    pub fn is_acknowledged(&self) -> bool {
+        matches!(self.outcome, Outcome::Acknowledged(_))
+    }
+}
+
+impl Outcome {
+    pub fn error(&self) -> Option<&str> {
+        match self {
+            Self::Acknowledged(_) => None,
+            Self::Failed(error) | Self::Unknown(error) => Some(error),
+        }
     }
 }
 

@@ -62,6 +62,8 @@ pub struct Lab {
     settings: Settings,
     /// Configuration keys for all nodes, as KEY=VALUE.
     keys: Vec<String>,
+    /// The folder of the backups, if the run takes any.
+    store: Option<PathBuf>,
     roster: Roster,
     binary: PathBuf,
     logs: PathBuf,
@@ -79,6 +81,12 @@ pub struct Traces {
     pub log: PathBuf,
 }
 
+/// An empty cluster of one node beside the lab's, which can restore the backups.
+pub struct Spare {
+    pub node: usize,
+    pub gateway: SocketAddr,
+}
+
 enum Network {
     Bridge(Bridge),
     Proxies(Proxies),
@@ -90,6 +98,7 @@ struct Node {
     advertised: SocketAddr,
     child: Option<Child>,
     disk: Option<Disk>,
+    /// Whether the node is outside the cluster: drained and removed, or a spare.
     is_removed: bool,
 }
 
@@ -104,6 +113,7 @@ impl Lab {
         logs: &Path,
     ) -> Result<Self, Error> {
         let folder = TempDir::with_prefix("meridian-jepsen-")?;
+        let store = create_store(settings, binary, folder.path())?;
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
@@ -113,6 +123,7 @@ impl Lab {
             mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
             settings: settings.clone(),
             keys: [known_keys(binary, workload_keys)?, settings.set.clone()].concat(),
+            store,
             roster: Roster::default(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
@@ -150,6 +161,10 @@ impl Lab {
         Rc::clone(&self.roster)
     }
 
+    pub fn store(&self) -> Option<&Path> {
+        self.store.as_deref()
+    }
+
     /// The leader of the meta group.
     pub async fn leader(&self) -> Result<usize, Error> {
         let ask = async || {
@@ -165,16 +180,28 @@ impl Lab {
         let node = self.nodes.len();
         let data_number = node.checked_sub(ACCESS_NODES);
         let name = data_number.map_or(format!("an{}", node + 1), |number| format!("dn{}", number + 1));
-        let advertised = match &mut self.network {
-            Network::Bridge(bridge) => (bridge.add_host()?, CLUSTER_PORT).into(),
-            Network::Proxies(proxies) => proxies.add_host(CLUSTER_PORT).await?,
-        };
+        let advertised = self.add_host().await?;
         let folder = self.folder.path().join(&name);
         fs::create_dir(&folder)?;
         let disk = data_number.and(self.mounts).map(|isolation| Disk::mount(isolation, folder)).transpose()?;
         self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false });
         self.spawn(node)?;
         Ok(node)
+    }
+
+    /// Starts a spare, and waits until it is ready.
+    pub async fn start_spare(&mut self) -> Result<Spare, Error> {
+        let (node, advertised) = (self.nodes.len(), self.add_host().await?);
+        self.nodes.push(Node { name: format!("spare{node}"), advertised, child: None, disk: None, is_removed: true });
+        self.spawn(node)?;
+        eventually("a spare node", async || self.nodes[node].check_ready().await).await?;
+        Ok(Spare { node, gateway: self.nodes[node].address(SQL_PORT) })
+    }
+
+    /// Checks every byte of a backup, without the cluster.
+    pub async fn verify_backup(&self, name: &str) -> Result<(), Error> {
+        let store = self.store().ok_or("the run has no backups")?;
+        self.command(&format!("backup verify {name} --full"), ["--set", &store_key("backup", store)]).await.map(drop)
     }
 
     /// Waits until a node is drained, and takes it out of the cluster.
@@ -267,13 +294,26 @@ impl Lab {
 
     /// Runs a command of the binary against this cluster, and returns its output.
     pub async fn meridian(&self, words: &str) -> Result<Vec<u8>, Error> {
+        self.command(words, ["--cluster", &self.access_addresses(None)]).await
+    }
+
+    async fn command(&self, words: &str, flag: [&str; 2]) -> Result<Vec<u8>, Error> {
         let mut command = tokio::process::Command::from(program(&self.binary));
-        command.args(words.split(' ')).args(["--cluster", &self.access_addresses(None)]).kill_on_drop(true);
+        command.args(words.split(' ')).args(flag).kill_on_drop(true);
         let output = timeout(PATIENCE, command.output()).await.map_err(|_| format!("`{words}` does not end"))??;
         if !output.status.success() {
-            return Err(format!("`{words}`: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
+            let said = [output.stdout, output.stderr].concat();
+            return Err(format!("`{words}`: {}", String::from_utf8_lossy(&said).trim()).into());
         }
         Ok(output.stdout)
+    }
+
+    /// Returns the address at which other nodes reach the next host.
+    async fn add_host(&mut self) -> Result<SocketAddr, Error> {
+        Ok(match &mut self.network {
+            Network::Bridge(bridge) => (bridge.add_host()?, CLUSTER_PORT).into(),
+            Network::Proxies(proxies) => proxies.add_host(CLUSTER_PORT).await?,
+        })
     }
 
     async fn status(&self) -> Result<Value, Error> {
@@ -315,12 +355,16 @@ impl Lab {
             Network::Bridge(bridge) => bridge.program(index, &self.binary),
             Network::Proxies(_) => program(&self.binary),
         };
-        command.args(["start", "--role", role, "--name", &node.name, "--data-dir"]).arg(self.data_dir(index));
+        command.args(["start", "--name", &node.name, "--data-dir"]).arg(self.data_dir(index));
         for (door, port) in [("sql", SQL_PORT), ("cluster", CLUSTER_PORT), ("admin", ADMIN_PORT)] {
             command.arg(format!("--{door}-listen={}", node.address(port)));
         }
         command.arg(format!("--cluster-advertise={}", node.advertised));
-        command.arg(format!("--join={}", self.access_addresses(Some(index))));
+        if !node.is_removed {
+            command.args(["--role", role]).arg(format!("--join={}", self.access_addresses(Some(index))));
+        }
+        let purpose = if node.is_removed { "restore" } else { "backup" };
+        command.args(self.store().map(|store| format!("--set={}", store_key(purpose, store))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
         command.arg(format!("--shards={SHARDS}"));
         self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
@@ -382,6 +426,24 @@ impl Node {
         stream.read_to_string(&mut answer).await?;
         if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer.lines().last().unwrap_or_default().into()) }
     }
+}
+
+/// A life on a release without backups runs without them.
+fn create_store(settings: &Settings, binary: &Path, folder: &Path) -> Result<Option<PathBuf>, Error> {
+    if !settings.backups && !settings.is_life() {
+        return Ok(None);
+    }
+    let store = folder.join("store");
+    fs::create_dir(&store)?;
+    let store = store.canonicalize()?;
+    match known_keys(binary, vec![store_key("backup", &store)])?.is_empty() {
+        true if settings.backups => Err("the binary takes no backups".into()),
+        is_unknown => Ok((!is_unknown).then_some(store)),
+    }
+}
+
+fn store_key(purpose: &str, store: &Path) -> String {
+    format!("{purpose}.url=file://{}", store.display())
 }
 
 /// Leaves out the pairs that the binary refuses, so that an older release can be tested too.

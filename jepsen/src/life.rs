@@ -2,6 +2,7 @@
 //!
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
+//! Restored `backups` are compared with the model too.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -15,9 +16,11 @@ mod calls;
 mod application;
 mod checks;
 mod clients;
+mod backups;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -46,6 +49,8 @@ pub struct Life {
     application: Application,
     tasks: RefCell<Tasks>,
     roster: Roster,
+    /// The folder of the backups. An older release has none.
+    store: Option<PathBuf>,
     /// Data nodes that hand their chunks over in turn. Under faults, primaries change without that.
     handing_over: Vec<String>,
     settings: Settings,
@@ -59,7 +64,7 @@ impl Life {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();
-        for (name, statement) in schema::policies() {
+        for (name, statement) in schema::policies(lab.store().is_some()) {
             let job = timeout(PATIENCE, calls::query(&session, &statement)).await??.concat().concat();
             // By default, a policy that a fault has hit waits for minutes.
             let retry = format!("SELECT alter_job({job}, retry_period => INTERVAL '1 second')");
@@ -67,10 +72,16 @@ impl Life {
             policies.insert(job, name);
         }
         let hands_over = settings.nemeses.is_empty() && settings.copies > 1 && settings.data_nodes > settings.copies;
+        let (application, mut tasks) = (Application::new(lab.gateways()), Tasks::new(policies));
+        if lab.store().is_some() {
+            tasks.require_backups();
+            application.summary.borrow_mut().backups_expired = Some(0);
+        }
         Ok(Self {
-            application: Application::new(lab.gateways()),
-            tasks: RefCell::new(Tasks::new(policies)),
+            application,
+            tasks: RefCell::new(tasks),
             roster: lab.roster(),
+            store: lab.store().map(PathBuf::from),
             handing_over: if hands_over { data_nodes(lab) } else { Vec::new() },
             settings: settings.clone(),
         })
@@ -90,6 +101,7 @@ impl Life {
             join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
             application.tick_on(),
             application.operate_on(&self.handing_over),
+            join_all(self.store.iter().map(|_| application.restore_on())),
             self.sample_on(),
         );
     }
@@ -193,6 +205,10 @@ impl Life {
             for (name, node) in self.roster.borrow().iter() {
                 let sample = node.process.and_then(|process| Sample::take(now, process, &node.data_dir));
                 application.summary.borrow_mut().samples.entry(name.clone()).or_default().extend(sample);
+            }
+            if let Some(store) = &self.store {
+                let sample = Sample::of_folder(now, store);
+                application.summary.borrow_mut().samples.entry("the store".to_owned()).or_default().push(sample);
             }
             while application.seconds() < now + pause_seconds && !application.is_stopped.get() {
                 sleep(LOOK_PAUSE).await;

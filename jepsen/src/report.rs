@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use crate::checker::{Anomaly, Violations, check};
-use crate::history::{History, Operation, Outcome, seconds};
+use crate::checker::{Anomaly, Violations, check_with_backups};
+use crate::history::{Backup, History, Operation, Outcome, seconds};
 use crate::life::{self, RESOURCES, Summary};
 use crate::settings::{Workload, names};
 
@@ -20,21 +20,22 @@ pub struct Report {
 
 impl Report {
     pub fn new(history: History, life: Option<Summary>) -> Self {
-        Self { violations: check(&history.operations), history, life }
+        Self { violations: check_with_backups(&history.operations, &history.backups), history, life }
     }
 
     pub fn is_valid(&self) -> bool {
         self.verdict() == "valid"
     }
 
-    /// A run without faults, or with a workload that never succeeded, proves nothing and is void. A life needs no
-    /// faults, but each of its background tasks.
+    /// A run without faults, or in which a workload or the backups never succeeded, proves nothing and is void. A life
+    /// needs no faults, but each of its background tasks.
     fn verdict(&self) -> &'static str {
-        let History { settings, operations, faults, .. } = &self.history;
+        let History { settings, operations, backups, faults, .. } = &self.history;
         let has_written = |workload: &Workload| operations.iter().any(|write| write.is_progress_of(*workload));
+        let lacks_backups = settings.backups && !backups.iter().any(Backup::is_acknowledged);
         let is_void = match &self.life {
             Some(life) => !life.omissions().is_empty(),
-            None => faults.is_empty() || !settings.workloads.iter().all(has_written),
+            None => faults.is_empty() || lacks_backups || !settings.workloads.iter().all(has_written),
         };
         if !self.found().is_empty() {
             "INVALID"
@@ -60,15 +61,7 @@ impl Report {
 
     /// The numbers of acknowledged, failed and unknown operations, as cells.
     fn counts(&self, is_counted: impl Fn(&Operation) -> bool) -> String {
-        let (mut acknowledged, mut failed, mut unknown) = (0, 0, 0);
-        for operation in self.history.operations.iter().filter(|operation| is_counted(operation)) {
-            match operation.outcome {
-                Outcome::Acknowledged(_) => acknowledged += 1,
-                Outcome::Failed(_) => failed += 1,
-                Outcome::Unknown(_) => unknown += 1,
-            }
-        }
-        format!("{acknowledged} | {failed} | {unknown}")
+        counts(self.history.operations.iter().filter(|one| is_counted(one)).map(|one| &one.outcome))
     }
 
     /// For each workload, the longest time without writes that ended within a span, as cells.
@@ -107,6 +100,12 @@ impl Report {
         if self.history.settings.workloads.contains(&Workload::Moves) {
             writeln!(f, "| moves | {} |", self.counts(|one| one.call.workload() == Workload::Moves))?;
         }
+        let backups = &self.history.backups;
+        if !backups.is_empty() {
+            writeln!(f, "| backups | {} |", counts(backups.iter().map(|backup| &backup.outcome)))?;
+            let restored = backups.iter().filter(|backup| backup.stored.as_ref().is_some_and(|it| it.reads.is_ok()));
+            writeln!(f, "| of these, restored | {} |", counts(restored.map(|backup| &backup.outcome)))?;
+        }
         Ok(())
     }
 
@@ -124,7 +123,9 @@ impl Report {
 
     fn write_errors(&self, f: &mut Formatter) -> fmt::Result {
         let mut errors = self.life.as_ref().map_or_else(BTreeMap::new, |life| life.errors.clone());
-        for (code, message) in self.history.operations.iter().filter_map(|one| one.error()?.split_once(": ")) {
+        let History { operations, backups, .. } = &self.history;
+        let outcomes = operations.iter().map(|one| &one.outcome).chain(backups.iter().map(|one| &one.outcome));
+        for (code, message) in outcomes.filter_map(|outcome| outcome.error()?.split_once(": ")) {
             errors.entry(code.to_owned()).or_insert((0, message.to_owned())).0 += 1;
         }
         writeln!(f, "\n{}", header("error | count | first message"))?;
@@ -178,10 +179,23 @@ fn write_life(life: &Summary, f: &mut Formatter) -> fmt::Result {
         "\n{} writes were acknowledged. {} copies of chunks were read at the end.",
         life.writes[0], life.copies_read
     )?;
+    life.backups_expired.iter().try_for_each(|count| writeln!(f, "{count} backups were seen to expire."))?;
     writeln!(f, "\n{}", header("background task | runs"))?;
     life.tasks.iter().try_for_each(|(task, count)| writeln!(f, "| {task} | {count} |"))?;
     writeln!(f, "\n{}", header(&format!("node | {}", RESOURCES.map(|resource| resource.name).join(" | "))))?;
     life.usage().try_for_each(|(node, cells)| writeln!(f, "| {node} | {} |", cells.join(" | ")))
+}
+
+fn counts<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> String {
+    let (mut acknowledged, mut failed, mut unknown) = (0, 0, 0);
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Acknowledged(_) => acknowledged += 1,
+            Outcome::Failed(_) => failed += 1,
+            Outcome::Unknown(_) => unknown += 1,
+        }
+    }
+    format!("{acknowledged} | {failed} | {unknown}")
 }
 
 fn header(columns: &str) -> String {
@@ -221,6 +235,7 @@ mod tests {
                 json!({"Changed": {"a": 1, "b": 2}}),
                 ["Verdict: INVALID", "0 rows lost, 0 doubled, 2 changed"],
             ),
+            ("backups_expired", json!(0), ["Verdict: VOID", "Never ran: check of a backup, expiry of a backup."]),
             ("samples", json!({"dn1": leak}), ["Verdict: INVALID", "Growth: disk in MiB of dn1"]),
         ] {
             let report = report(field, value);

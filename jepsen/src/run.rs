@@ -61,11 +61,11 @@ async fn record(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
     };
     let ((struck, end_us), ()) = tokio::join!(strike, clients.run());
     // A node that has crashed is started again, since its rows are still to be checked.
-    let results = [struck, lab.heal(), clients.read_all().await];
+    let results = [struck, lab.heal(), clients.read_all().await, clients.restore_all(&mut lab).await];
     let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
     let incidents = errors.chain(lab.panics()).collect();
-    let operations = clients.into_operations();
-    Ok((History { settings: settings.clone(), start_unix_us, operations, faults, end_us, incidents }, None))
+    let (operations, backups) = clients.finish();
+    Ok((History { settings: settings.clone(), start_unix_us, operations, backups, faults, end_us, incidents }, None))
 }
 
 async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
@@ -93,7 +93,7 @@ async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error>
     let results = [struck, healed, life.check_copies(&mut lab).await];
     let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
     let incidents = errors.chain(lab.panics()).collect();
-    let history =
-        History { settings: settings.clone(), start_unix_us, operations: Vec::new(), faults, end_us, incidents };
+    let (operations, backups) = Default::default();
+    let history = History { settings: settings.clone(), start_unix_us, operations, backups, faults, end_us, incidents };
     Ok((history, Some(life.finish()?)))
 }

@@ -29,6 +29,10 @@ pub struct Settings {
     #[arg(long, default_value_t = DATA_NODES, value_parser = value_parser!(u8).range(3..=9))]
     #[serde(default = "data_nodes")]
     pub data_nodes: u8,
+    /// Take backups all through the run, then restore each and compare it with the history; `life` always has backups
+    #[arg(long)]
+    #[serde(default)]
+    pub backups: bool,
     /// Connect the nodes through TCP proxies even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
@@ -108,7 +112,7 @@ impl Settings {
 
     /// The command that repeats the run.
     pub fn command(&self) -> String {
-        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, proxy, set } = self;
+        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, backups, proxy, set } = self;
         let mut words = vec!["jepsen run".to_owned()];
         words.extend((*workloads != Workload::side_by_side()).then(|| format!("--workload {}", names(workloads))));
         match names(nemeses).as_str() {
@@ -118,6 +122,7 @@ impl Settings {
         }
         words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
         words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
+        words.extend(backups.then(|| "--backups".to_owned()));
         words.extend(proxy.then(|| "--proxy".to_owned()));
         words.extend(set.iter().map(|pair| format!("--set {pair}")));
         words.join(" ")

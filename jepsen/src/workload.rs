@@ -2,6 +2,7 @@
 
 mod lists;
 mod statements;
+mod backups;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::Error;
-use crate::history::{ACCOUNTS, Call, Operation, Outcome, REGISTERS};
+use crate::history::{ACCOUNTS, Backup, Call, Operation, Outcome, REGISTERS};
 use crate::lab::{Session, eventually};
 use crate::life::Life;
 use crate::settings::{Settings, Workload};
@@ -49,6 +50,7 @@ pub struct Clients {
     gateways: Vec<SocketAddr>,
     started: Instant,
     operations: RefCell<Vec<Operation>>,
+    backups: RefCell<Vec<Backup>>,
     /// The last id of each workload.
     ids: RefCell<BTreeMap<usize, i64>>,
     is_stopped: Cell<bool>,
@@ -63,13 +65,14 @@ impl Clients {
                 timeout(CALL_TIMEOUT, session.texts(&statement)).await??;
             }
         }
-        let (operations, ids, is_stopped) = Default::default();
+        let (operations, backups, ids, is_stopped) = Default::default();
         Ok(Self {
             life: None,
             settings: settings.clone(),
             gateways,
             started: Instant::now(),
             operations,
+            backups,
             ids,
             is_stopped,
         })
@@ -88,7 +91,12 @@ impl Clients {
         if self.settings.workloads.contains(&Workload::Moves) {
             clients.push(self.client(Workload::Moves, 0));
         }
-        join_all(clients).await;
+        let backups = async {
+            if self.settings.backups {
+                self.back_up_on().await;
+            }
+        };
+        tokio::join!(join_all(clients), backups);
     }
 
     pub fn stop(&self) {
@@ -113,9 +121,7 @@ impl Clients {
 
     /// Reads everything through every access node. These reads decide whether writes were lost.
     pub async fn read_all(&self) -> Result<(), Error> {
-        let registers = (0..REGISTERS).map(|key| Call::Read { key });
-        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit, Call::ReadLists]);
-        for call in calls.filter(|call| self.settings.writing().contains(&call.workload())) {
+        for call in self.whole_reads() {
             for (gateway, address) in self.gateways.iter().enumerate() {
                 let read = async || Ok(self.perform(&Session::open(*address).await?, gateway, call.clone()).await?);
                 eventually("the last reads", read).await?;
@@ -124,8 +130,15 @@ impl Clients {
         Ok(())
     }
 
-    pub fn into_operations(self) -> Vec<Operation> {
-        self.operations.into_inner()
+    pub fn finish(self) -> (Vec<Operation>, Vec<Backup>) {
+        (self.operations.into_inner(), self.backups.into_inner())
+    }
+
+    /// The calls that together read all rows.
+    fn whole_reads(&self) -> impl Iterator<Item = Call> {
+        let registers = (0..REGISTERS).map(|key| Call::Read { key });
+        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit, Call::ReadLists]);
+        calls.filter(|call| self.settings.writing().contains(&call.workload()))
     }
 
     async fn client(&self, workload: Workload, number: usize) {
@@ -189,10 +202,7 @@ impl Clients {
         let mut attempt = Attempt { client: &session.client, first_answer: None, commit_sent: None };
         let start_us = self.now_us();
         let result = match timeout(CALL_TIMEOUT, attempt.run(&call)).await {
-            Ok(result) => result.map_err(|error| match error.as_db_error() {
-                Some(error) => format!("{}: {}", error.code().code(), error.message()),
-                None => format!("driver: {error}"),
-            }),
+            Ok(result) => result.map_err(|error| error_text(&error)),
             Err(_) => Err("timeout: no answer".to_owned()),
         };
         let error = result.as_ref().err().cloned();
@@ -205,7 +215,8 @@ impl Clients {
             let time_us = |at: Instant| (at - self.started).as_micros() as u64;
             (*first_answer_us, *commit_sent_us) = (attempt.first_answer.map(time_us), attempt.commit_sent.map(time_us));
         }
-        self.operations.borrow_mut().push(Operation { gateway, start_us, end_us: self.now_us(), call, outcome });
+        let operation = Operation { gateway, start_us, end_us: self.now_us(), call, outcome, backup: None };
+        self.operations.borrow_mut().push(operation);
         error.map_or(Ok(()), Err)
     }
 }
@@ -215,6 +226,13 @@ async fn pick_move(session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
     let row = chunks.choose(random)?;
     let mut one_of = |nodes: &str| Some((*nodes.split_whitespace().collect::<Vec<_>>().choose(random)?).to_owned());
     Some(Call::Move { chunk: row[0].clone(), source: one_of(&row[1])?, target: one_of(&row[2])? })
+}
+
+fn error_text(error: &tokio_postgres::Error) -> String {
+    match error.as_db_error() {
+        Some(error) => format!("{}: {}", error.code().code(), error.message()),
+        None => format!("driver: {error}"),
+    }
 }
 
 /// The SQLSTATEs with this promise (R25), and those of a deadlock and of a refused move.

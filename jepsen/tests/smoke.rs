@@ -88,6 +88,22 @@ fn proxies_cut_links_without_namespaces() {
 }
 
 #[test]
+fn backups_beside_a_kill_are_snapshots_of_their_time() {
+    let folder = run("backups", "--backups --workload append,bank --nemesis kill --data-nodes 3 --rate 10 --seed 3");
+    let mut history: Value = serde_json::from_str(&read(&folder, "history.json")).unwrap();
+    let backups = history["backups"].as_array_mut().unwrap();
+    let newest = backups.iter_mut().rfind(|backup| backup["stored"].is_object()).unwrap();
+
+    // The same history is invalid once a backup has lost its appends.
+    let expected = format!("in backup {}", newest["name"].as_str().unwrap());
+    newest["stored"]["reads"]["Ok"][0][1].as_array_mut().unwrap().clear();
+    std::fs::write(folder.join("history.json"), history.to_string()).unwrap();
+    let report = jepsen(&folder, "check .", 1);
+    assert!(report.contains("Lost: append") && report.contains(&expected), "{report}");
+    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+}
+
+#[test]
 fn impossible_runs_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     for (words, expected) in [

@@ -15,6 +15,7 @@ mod dimensions;
 mod eras;
 mod history;
 mod proposals;
+mod time_marks;
 pub mod image;
 mod jobs;
 mod moves;
@@ -27,6 +28,7 @@ mod roles;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod validate;
 mod workspaces;
 
@@ -52,6 +54,8 @@ use meridian_proto::{
 pub(crate) use proposals::LeaderMark;
 use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
+use time_marks::Alterations;
+pub(crate) use time_marks::TimeMarks;
 
 /// Largest catalog that debug builds validate after every command.
 const VALIDATED_CHUNKS_MAX: usize = 10_000;
@@ -89,6 +93,8 @@ pub struct Catalog {
     comments: BTreeMap<(u32, ColumnId), Arc<Comment>>,
     /// Upper end of the timestamps that may have been given out.
     oracle_upto: Ts,
+    time_marks: TimeMarks,
+    alterations: Alterations,
     proposals: Proposals,
     /// Keys of objects that were created, changed or removed since the last [`Catalog::take_changed`].
     changed: BTreeSet<CatalogObjectKey>,
@@ -129,7 +135,10 @@ impl Catalog {
         let version = CatalogVersion(index);
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
         let changed_before = std::mem::take(&mut self.changed);
+        let definitions = self.definitions();
         let outcome = match command {
+            // Marks break no promise to a workspace.
+            command @ Command::NoteMarks { .. } => self.apply_one(version, command),
             command if self.concerns_workspaces(&command) => self.apply_guarded(version, command),
             Command::Batch(commands) => self.apply_batch(version, commands),
             command => self.apply_one(version, command),
@@ -138,6 +147,7 @@ impl Catalog {
         // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;
+            self.note_alterations(&definitions);
         }
         self.changed.extend(changed_before);
         if self.chunks.len() <= VALIDATED_CHUNKS_MAX {
@@ -214,6 +224,7 @@ impl Catalog {
                 Ok(Reply::Producer(self.counters.producer.into()))
             }
             Command::ExtendOracle { upto } => self.extend_oracle(upto),
+            Command::NoteMarks { marks, follows_gap } => self.note_marks(&marks, follows_gap),
             Command::AllocateJob => self.allocate_job(),
             Command::CreateJob(job) => self.create_job(*job),
             Command::AlterJob(alter) => self.alter_job(*alter),

@@ -3,18 +3,22 @@
 //! R1 in steps. A window of timestamps is an entry of the log, so no two leaders ever have the same one. The leader
 //! first takes a timestamp from its window. Then it reads the commit index, and a quorum confirms its leadership *for
 //! the term that owns the window*. It waits until that index is applied, and answers with the timestamp and the catalog
-//! version.
+//! version. Each round also makes a mark ([`marks`]).
+
+pub(crate) mod marks;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::command::Command;
+use meridian_proto::time_mark::TimeMark;
 use meridian_proto::{CatalogVersion, ProducerId, Sequence, Ts};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
 
+use self::marks::Unlogged;
 use crate::catalog::Proposal;
 use crate::raft::{Failure, Group, Leadership};
 
@@ -62,6 +66,13 @@ impl Oracle {
         Some(Ts(first))
     }
 
+    /// Gives up the timestamps up to `floor`.
+    pub fn skip(&mut self, floor: Ts) {
+        if let Some(window) = &mut self.window {
+            window.next = window.next.max(floor.0.min(window.upto) + 1);
+        }
+    }
+
     /// Whether the leader should already reserve the next window.
     #[must_use]
     pub fn wants_more(&self, leadership: Leadership) -> bool {
@@ -81,15 +92,26 @@ type Waiter = oneshot::Sender<Result<Stamp, Failure>>;
 
 /// The oracle of this member. It answers only while the member leads.
 #[derive(Clone)]
-pub struct Timestamps(mpsc::Sender<Waiter>);
+pub struct Timestamps {
+    waiting: mpsc::Sender<Waiter>,
+    unlogged: Arc<Mutex<Unlogged>>,
+    /// Notified of each new mark.
+    marked: Arc<Notify>,
+}
 
 impl Timestamps {
-    /// Starts the task that serves the calls.
+    /// Starts the task that serves the calls and logs their marks. It runs until it is aborted.
     #[must_use]
     pub fn start(group: Group) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let runner = Runner { group, oracle: Arc::default(), extending: Arc::default() };
-        (Self(sender), tokio::spawn(runner.run(receiver)))
+        let timestamps = Self { waiting: sender, unlogged: Arc::default(), marked: Arc::default() };
+        let own = timestamps.clone();
+        let runner =
+            Runner { group: group.clone(), oracle: Arc::default(), extending: Arc::default(), own: own.clone() };
+        let task = async move {
+            tokio::join!(runner.run(receiver), own.mark_changes(&group), own.log_marks(&group));
+        };
+        (timestamps, tokio::spawn(task))
     }
 
     /// A timestamp above every one that was answered before this call.
@@ -99,7 +121,7 @@ impl Timestamps {
     pub async fn next(&self) -> Result<Stamp, Failure> {
         let (sender, receiver) = oneshot::channel();
         let overloaded = |_| Failure::Unavailable("too many statements wait for a timestamp".to_owned());
-        self.0.try_send(sender).map_err(overloaded)?;
+        self.waiting.try_send(sender).map_err(overloaded)?;
         receiver.await.unwrap_or_else(|_| Err(Failure::Unavailable("the meta group stops".to_owned())))
     }
 }
@@ -110,6 +132,7 @@ struct Runner {
     oracle: Arc<Mutex<Oracle>>,
     /// Whether an entry that reserves the next window is in flight.
     extending: Arc<AtomicBool>,
+    own: Timestamps,
 }
 
 impl Runner {
@@ -150,11 +173,15 @@ impl Runner {
                 return Err(Failure::NotLeader(self.group.leader_address()));
             };
             // R1: first the timestamp, then the commit index and the confirmation.
-            let timestamp = self.allocate(leadership, count).await?;
+            // R33: one more is the mark's. No commit of a later round is at or below it.
+            let timestamp = self.allocate(leadership, count + 1).await?;
             match self.group.confirm().await {
                 Ok(confirmed) if confirmed.leadership == leadership => {
                     self.group.wait_applied(confirmed.index).await?;
                     let version = self.group.read(|state| state.catalog.version());
+                    let mark = TimeMark { time: marks::now(), snapshot: Ts(timestamp.0 + count), version };
+                    self.own.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, mark);
+                    self.own.marked.notify_one();
                     return Ok(Stamp { timestamp, version });
                 }
                 // This member lost its leadership and won it again in between. The timestamp is from the window of the
@@ -169,8 +196,10 @@ impl Runner {
 
     async fn allocate(&self, leadership: Leadership, count: u64) -> Result<Ts, Failure> {
         loop {
+            let floor = self.group.read(|state| state.catalog.oracle_floor());
             let (first, wants_more) = {
                 let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
+                oracle.skip(floor);
                 (oracle.allocate(leadership, count), oracle.wants_more(leadership))
             };
             match first {

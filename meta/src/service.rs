@@ -1,6 +1,7 @@
 //! The meta group's gRPC service: each handler decodes, calls and encodes.
 
 mod admission;
+mod cut;
 mod placement_status;
 mod reach;
 mod time_zones;
@@ -20,9 +21,11 @@ use meridian_proto::placement::PlacementCommand;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
+use meridian_proto::wire::past_request::Question;
 use meridian_proto::workspace::WorkspaceStep;
 use meridian_proto::{
-    CatalogVersion, ClusterId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, WIRE_VERSION, wire,
+    CatalogVersion, ClusterId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, TimeUs, Ts, WIRE_VERSION,
+    wire,
 };
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -143,6 +146,11 @@ impl Meta for MetaService {
         }
     }
 
+    async fn past(&self, request: Request<wire::PastRequest>) -> Answered<wire::PastResponse> {
+        let question = request.into_inner().question.ok_or_else(|| Refusal::Protocol("no question".to_owned()))?;
+        Ok(Response::new(self.expect_running()?.past(question).await?))
+    }
+
     async fn watch(&self, request: Request<wire::WatchRequest>) -> Answered<Self::WatchStream> {
         let running = self.expect_running()?;
         let wire::WatchRequest { after, era } = request.into_inner();
@@ -152,6 +160,16 @@ impl Meta for MetaService {
 
     async fn lineage(&self, request: Request<wire::LineageRequest>) -> Answered<wire::LineageResponse> {
         Ok(Response::new(self.expect_running()?.lineage(CatalogVersion(request.into_inner().version)).await?))
+    }
+
+    async fn cut(&self, request: Request<wire::CutRequest>) -> Answered<wire::CutResponse> {
+        let running = self.expect_running()?;
+        let not_leader = running.catch_up().await?.map(|leader| wire::NotLeader { leader });
+        let facts = not_leader.is_none().then(|| {
+            let marks = running.timestamps.all_marks(&running.group);
+            cut::facts(&running.group.read(|state| state.catalog.clone()), &marks, Ts(request.into_inner().marks_from))
+        });
+        Ok(Response::new(wire::CutResponse { facts, not_leader }))
     }
 
     async fn report(&self, request: Request<Streaming<wire::NodeReport>>) -> Answered<Self::ReportStream> {
@@ -222,6 +240,9 @@ fn decode_proposal(request: wire::ProposeRequest) -> Result<Proposal, Refusal> {
     let command = Command::try_from(command)?;
     if matches!(command, Command::ExtendOracle { .. }) {
         return Err(Refusal::Protocol("only the leader extends the oracle".to_owned()));
+    }
+    if matches!(command, Command::NoteMarks { .. }) {
+        return Err(Refusal::Protocol("only the leader logs marks".to_owned()));
     }
     Ok(Proposal { producer: ProducerId(request.producer), sequence: Sequence(request.sequence), command })
 }
@@ -351,6 +372,28 @@ impl Running {
         }
     }
 
+    /// Answers a reader of the past (R33). This takes no timestamp, and so makes no mark.
+    async fn past(&self, question: Question) -> Result<wire::PastResponse, Refusal> {
+        let mut response = wire::PastResponse::default();
+        let elsewhere = match (self.catch_up().await?, question) {
+            (Some(leader), _) => Some(leader),
+            (None, Question::UnalteredSince(version)) => {
+                response.unaltered = self.group.read(|state| state.catalog.unaltered_since(CatalogVersion(version)));
+                None
+            }
+            (None, Question::Time(time)) => match self.timestamps.mark_at(&self.group, TimeUs(time)).await {
+                Ok(Ok(mark)) => return Ok(wire::PastResponse { mark: Some(mark.into()), ..response }),
+                Ok(Err(none)) => {
+                    (response.earlier, response.later) = (none.earlier.map(|at| at.0), none.later.map(|at| at.0));
+                    None
+                }
+                Err(Failure::NotLeader(leader)) => Some(leader),
+                Err(Failure::Unavailable(reason)) => return Err(Refusal::Unavailable(reason)),
+            },
+        };
+        Ok(wire::PastResponse { not_leader: elsewhere.map(|leader| wire::NotLeader { leader }), ..response })
+    }
+
     /// The history of the confirmed catalog (R15).
     async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Refusal> {
         let not_leader = self.catch_up().await?.map(|leader| wire::NotLeader { leader });
@@ -465,6 +508,7 @@ impl Running {
             if is_reached.load(Ordering::Relaxed) {
                 self.observed.note(NodeId(report.node), heartbeat_of(&report));
             }
+            self.timestamps.note_free_space(NodeId(report.node), report.disk_free_bytes);
             self.compare_time_zone_rules(&report);
             self.observed.reports().insert(NodeId(report.node), report);
             let version = self.group.read(|state| state.catalog.version());
@@ -596,6 +640,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::AlterJob(_)
         | Command::AllocateOids { .. }
         | Command::SetComment(_)
+        | Command::NoteMarks { .. }
         | Command::SetSetting { .. } => true,
         Command::Batch(commands) | Command::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
             commands.iter().any(takes_space)

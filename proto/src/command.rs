@@ -13,6 +13,7 @@ use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
 use crate::start::Start;
 use crate::time::TimeUs;
+use crate::time_mark::TimeMark;
 use crate::workspace::WorkspaceStep;
 
 /// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
@@ -83,6 +84,12 @@ pub enum Command {
     /// version.
     ExtendOracle {
         upto: Ts,
+    },
+    /// Appends the leader's marks (R33). This does not change the catalog's version. Idempotent.
+    NoteMarks {
+        marks: Vec<TimeMark>,
+        /// Whether marks before the first one may have been lost.
+        follows_gap: bool,
     },
     CreateObject {
         object: Object,

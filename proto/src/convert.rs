@@ -12,6 +12,7 @@ mod job;
 mod object;
 mod placement;
 mod refusal;
+mod transfer;
 mod workspace;
 
 use std::str::FromStr;

@@ -7,6 +7,7 @@ use crate::command::Command;
 use crate::ids::{ChunkId, Incarnation, NodeId, TableId, TransactionId, Ts};
 use crate::schema::TableSchema;
 use crate::table_lock::TableLock;
+use crate::transfer::{Transfer, TransferStep};
 
 /// Start of the name of every private SQL schema. PostgreSQL's tools skip schemas with such names.
 const PRIVATE_PREFIX: &str = "pg_temp_";
@@ -26,6 +27,8 @@ pub struct Workspace {
     pub stages: Option<Stages>,
     /// Commit timestamp of the rows, once the DDL is applied.
     pub commit: Option<Ts>,
+    /// The backup or restore that the workspace is for.
+    pub transfer: Option<Transfer>,
 }
 
 /// The columns that data nodes store for a table while a transaction changes it. The table itself has another schema
@@ -53,9 +56,13 @@ pub enum WorkspaceStep {
     /// Removes the requests with these numbers.
     Unlock(Vec<u64>),
     /// Keeps the DDL for the decision. Without stages there is no decision, and the DDL is applied at once.
-    Prepare { commands: Vec<Command>, stages: Option<Stages> },
+    Prepare {
+        commands: Vec<Command>,
+        stages: Option<Stages>,
+    },
     /// Applies the prepared DDL. Idempotent.
     Commit(Ts),
+    Transfer(TransferStep),
     /// Drops the private schema and releases the claims and locks. Idempotent.
     Close {
         /// Whether the transaction was aborted, or all participants have logged its commit. A prepared workspace is

@@ -10,10 +10,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("fragment", &["proto", "hyperfunctions"]),
     ("client/derive", &[]),
     ("client", &["proto", "derive"]),
+    ("store", &["proto"]),
+    ("backup", &["proto", "client", "store"]),
     ("meta", &["proto", "client"]),
     ("datanode/engine", &["proto"]),
     // Its tests start a member of the meta group.
-    ("datanode", &["proto", "client", "fragment", "hyperfunctions", "engine", "meta"]),
+    ("datanode", &["proto", "client", "fragment", "hyperfunctions", "engine", "store", "meta"]),
     ("planner/pgtypes", &["proto"]),
     ("planner/base", &["client", "fragment", "hyperfunctions", "pgtypes", "proto"]),
     ("planner/syntax", &["hyperfunctions", "pgtypes", "planner-base", "proto"]),
@@ -35,6 +37,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "planner/catalog",
         &[
+            "backup",
             "client",
             "hyperfunctions",
             "pgtypes",
@@ -44,11 +47,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-physical",
             "planner-syntax",
             "proto",
+            "store",
         ],
     ),
     (
         "planner/session",
         &[
+            "backup",
             "client",
             "fragment",
             "hyperfunctions",
@@ -60,6 +65,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-physical",
             "planner-syntax",
             "proto",
+            "store",
         ],
     ),
     (
@@ -77,7 +83,22 @@ const ARROWS: &[(&str, &[&str])] = &[
             "proto",
         ],
     ),
-    ("server", &["proto", "client", "fragment", "hyperfunctions", "meta", "datanode", "engine", "planner", "pgtypes"]),
+    (
+        "server",
+        &[
+            "proto",
+            "client",
+            "fragment",
+            "hyperfunctions",
+            "store",
+            "backup",
+            "meta",
+            "datanode",
+            "engine",
+            "planner",
+            "pgtypes",
+        ],
+    ),
     ("jepsen", &["proto", "client"]),
     ("jepsen/sim", &["proto", "client", "meta", "engine"]),
     ("benches", &["proto", "client", "meta", "engine"]),
@@ -89,6 +110,7 @@ const FUZZING: (&str, &[&str]) = ("fuzz", &["engine", "meta", "pgtypes"]);
 /// A crate from outside, and the only places that may name it.
 const IMPORTERS: &[(&str, &[&str])] = &[
     ("openraft", &["meta/src/raft"]),
+    ("object_store", &["store"]),
     ("jiff", &["proto/src/zone"]),
     ("pgwire", &["planner/src/gateway/pg"]),
     // The disk, the shard's loop and its pace; the bridge starts the executors.
@@ -254,7 +276,7 @@ fn cited_rules_are_defined() {
     let page = std::fs::read_to_string(root().join(RULES)).unwrap();
     let headings = page.lines().filter_map(|line| line.strip_prefix("### ")?.split_once(':'));
     let defined: BTreeSet<_> = headings.map(|(rule, _)| rule).collect();
-    assert!(defined.len() == 32, "{RULES} defines {} rules", defined.len());
+    assert!(defined.len() == 37, "{RULES} defines {} rules", defined.len());
     check_all(|_, source| {
         let unknown = cited_rules(&source.text).filter(|(_, rule)| !defined.contains(rule));
         unknown.map(|(number, rule)| format!("line {number}: {rule} is not in {RULES}")).collect()

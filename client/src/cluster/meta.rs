@@ -11,8 +11,10 @@ use futures::stream::FuturesUnordered;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::replicas::Proposal;
+use meridian_proto::time_mark::{NoMark, TimeMark};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, Ts, wire};
+use meridian_proto::wire::past_request::Question;
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TimeUs, Ts, wire};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -234,6 +236,28 @@ impl MetaClient {
         }
     }
 
+    /// The mark of the state at `time` (R33).
+    pub async fn mark_at(&self, time: TimeUs, deadline: Instant) -> Result<Result<TimeMark, NoMark>, Refusal> {
+        let wire::PastResponse { mark, earlier, later, .. } = self.ask_past(Question::Time(time.0), deadline).await?;
+        Ok(mark.map(Into::into).ok_or(NoMark { earlier: earlier.map(TimeUs), later: later.map(TimeUs) }))
+    }
+
+    /// OIDs of the tables and objects that are as they were at `version`, in order. Temporary ones are left out.
+    pub async fn unaltered_since(&self, version: CatalogVersion, deadline: Instant) -> Result<Vec<u32>, Refusal> {
+        Ok(self.ask_past(Question::UnalteredSince(version.0), deadline).await?.unaltered)
+    }
+
+    async fn ask_past(&self, question: Question, deadline: Instant) -> Result<wire::PastResponse, Refusal> {
+        let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+            let response = client.past(wire::PastRequest { question: Some(question) }).await?.into_inner();
+            Ok(match response.not_leader {
+                Some(other) => Answer::NotLeader(other.leader),
+                None => Answer::Done(response),
+            })
+        });
+        asked.await.map_err(|error| error.refusal)
+    }
+
     /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
     pub async fn join(&self, request: wire::JoinRequest, deadline: Instant) -> Result<wire::JoinResponse, Refusal> {
         let response = self
@@ -263,6 +287,18 @@ impl MetaClient {
             Ok(match response.not_leader {
                 Some(other) => Answer::NotLeader(other.leader),
                 None => Answer::Done(response),
+            })
+        });
+        asked.await.map_err(|error| error.refusal)
+    }
+
+    /// The parts of the confirmed catalog that a backup needs and that no view has.
+    pub async fn cut(&self, marks_from: Ts, deadline: Instant) -> Result<wire::CutFacts, Refusal> {
+        let asked = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
+            let response = client.cut(wire::CutRequest { marks_from: marks_from.0 }).await?.into_inner();
+            Ok(match response.not_leader {
+                Some(other) => Answer::NotLeader(other.leader),
+                None => Answer::Done(response.facts.unwrap_or_default()),
             })
         });
         asked.await.map_err(|error| error.refusal)

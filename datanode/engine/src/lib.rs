@@ -51,8 +51,8 @@ pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Wr
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
 pub use settled::Settled;
 pub use shard::{
-    AppendedWrite, ChunkCopy, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, CopyPart,
-    DecompressOutcome, OpenStage, OrderBy, RecoveryReport, ScanMemory, ScanStream, Shard, ShardOptions, ShardStatus,
-    SortedScan, SortedStream, Unread, Written,
+    AppendedWrite, Capture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome,
+    CompressionOrder, CopyPart, DecompressOutcome, Image, ImageFacts, ImagePart, OpenStage, OrderBy, RecoveryReport,
+    ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, Unread, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

@@ -5,6 +5,7 @@
 mod state;
 mod v2;
 mod versions;
+mod image;
 
 use std::path::Path;
 
@@ -128,7 +129,7 @@ pub async fn load<D: Disk>(
     decode(&bytes, owner, &path).map(Some)
 }
 
-fn encode(owner: ManifestOwner, manifest: &ManifestV3) -> Vec<u8> {
+pub(crate) fn encode(owner: ManifestOwner, manifest: &ManifestV3) -> Vec<u8> {
     frame(owner, MANIFEST_FORMAT_VERSION, &stored::to_bytes(manifest))
 }
 
@@ -152,7 +153,7 @@ fn header_checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[0..12]), &bytes[16..HEADER_BYTES])
 }
 
-fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV3, EngineError> {
+pub(crate) fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV3, EngineError> {
     let damage = |position: usize, reason: &str| EngineError::corruption(path, position as u64, reason);
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(damage(0, "the file is cut off")) };
     let half = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);

@@ -42,6 +42,8 @@ mod compress;
 mod purge;
 mod restamp;
 
+mod capture;
+mod restore;
 mod piece;
 mod stream;
 
@@ -86,11 +88,13 @@ use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
 pub use self::budget::ScanMemory;
+pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
 pub use self::ends::OpenStage;
 pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
 pub use self::pick::CompactionLimits;
+pub use self::restore::{Image, ImagePart};
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
 pub use self::unread::Unread;

@@ -6,6 +6,7 @@
 //! misdirects writes, lets bits rot, and crashes at any operation. `ledger` is its clients' knowledge of their rows.
 //!
 //! `model` runs two whole shards as replicas, with updates, deletions and purges, beside a model that counts rows.
+//! It also takes backups of them, and restores each one.
 
 pub mod cluster;
 pub mod ledger;

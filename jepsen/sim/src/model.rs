@@ -4,29 +4,65 @@
 //!
 //! The model only counts: a snapshot has the rows that the commits up to it added, less those that they removed. Every
 //! read must equal that, and at the end so must each replica alone.
+//!
+//! A run with backups has two chunks. Each backup is restored into a new cluster, which must equal the model as well.
 
 mod table;
 
 mod counts;
+mod images;
 
 mod world;
 
 mod clients;
+
+mod backups;
+
 mod lives;
+
+mod restores;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use meridian_engine::pace::executor::simulate;
 use meridian_engine::replica::planted::{Bug, plant};
 
+use self::images::Backups;
 use self::world::World;
 pub use self::world::{Activity, Counts};
 use crate::seeds::panic_text;
 
+const LIVES: u64 = 4;
+
+/// A bug for a run with backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupBug {
+    /// R35: a capture asks the holders of stages with the timestamp 0.
+    HolderAskedWithZero,
+    Engine(Bug),
+}
+
 /// Runs one seed, from new disks to the final check. Returns what happened, or the first broken promise.
 pub fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+    planted(seed, bug, async move {
+        let world = World::new(seed, None);
+        world.run(world.new_disks(), LIVES).await.map(|()| world.counts.take())
+    })
+}
+
+/// Like [`run`], with backups and their restores.
+pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<Counts, String> {
+    let in_engine = if let Some(BackupBug::Engine(bug)) = bug { Some(bug) } else { None };
+    planted(seed, in_engine, async move {
+        let world = World::new(seed, Some(Backups::new(bug == Some(BackupBug::HolderAskedWithZero))));
+        world.run(world.new_disks(), LIVES).await?;
+        world.check_backups().await.map(|()| world.counts.take())
+    })
+}
+
+fn planted(seed: u64, bug: Option<Bug>, run: impl Future<Output = Result<Counts, String>>) -> Result<Counts, String> {
     plant(bug);
-    let ran = catch_unwind(AssertUnwindSafe(|| simulate(seed, async move { World::new(seed).run().await })));
+    let ran = catch_unwind(AssertUnwindSafe(|| simulate(seed, run)));
     plant(None);
     ran.unwrap_or_else(|panic| Err(panic_text(panic.as_ref())))
 }

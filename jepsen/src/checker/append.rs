@@ -1,6 +1,6 @@
 //! Appends form a growing set, and a read shows each of their rows once or none of them.
 
-use super::set::Set;
+use super::set::{Set, by_end};
 use super::violations::{Anomaly, Violations};
 use crate::history::{Call, Operation};
 
@@ -10,7 +10,7 @@ pub fn check(operations: &[Operation], violations: &mut Violations) {
         _ => None,
     });
     let mut set = Set::new("append", appends.collect());
-    for read in operations {
+    for read in by_end(operations) {
         let (&Call::ReadAppends { from }, Some(shown)) = (&read.call, read.rows()) else { continue };
         set.check(read, from, shown.iter().map(|row| row[0]), violations);
         for row in shown {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::set::Set;
+use super::set::{Set, by_end};
 use super::violations::{Anomaly, Violations};
 use crate::history::{ACCOUNTS, Call, OPENING_BALANCE, Operation};
 
@@ -13,7 +13,7 @@ pub fn check(operations: &[Operation], violations: &mut Violations) {
         _ => None,
     });
     let mut set = Set::new("transfer", transfers.collect());
-    for read in operations {
+    for read in by_end(operations) {
         let (Call::ReadBalances | Call::Audit, Some(rows)) = (&read.call, read.rows()) else { continue };
         let balances: Vec<_> = rows.iter().filter(|row| row[0] >= 0).map(|row| (row[0], row[1])).collect();
         check_accounts(read, &balances, violations);

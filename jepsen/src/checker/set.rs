@@ -13,6 +13,13 @@ pub struct Set<'a> {
     known_us: BTreeMap<i64, u64>,
 }
 
+/// The operations in the order of their ends.
+pub fn by_end(operations: &[Operation]) -> Vec<&Operation> {
+    let mut sorted: Vec<_> = operations.iter().collect();
+    sorted.sort_by_key(|operation| operation.end_us);
+    sorted
+}
+
 impl<'a> Set<'a> {
     pub fn new(noun: &'static str, writes: BTreeMap<i64, &'a Operation>) -> Self {
         let acknowledged = writes.iter().filter(|(_, write)| write.rows().is_some());

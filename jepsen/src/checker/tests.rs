@@ -18,6 +18,7 @@ fn check(steps: &[(Call, Outcome)], expected: &str) {
         end_us: at * 2 + 1,
         call,
         outcome,
+        backup: None,
     };
     let operations: Vec<_> = steps.iter().cloned().zip(1..).map(timed).collect();
     let mut found: Vec<_> =
@@ -87,7 +88,14 @@ fn the_zone_test_agrees_with_trying_every_order() {
                 _ => (Call::Read { key: 0 }, Outcome::Acknowledged(vec![vec![random.random_range(0..=3)]])),
             };
             let start_us: u64 = random.random_range(1..20);
-            Operation { gateway: 0, start_us, end_us: start_us + random.random_range(0..12), call, outcome }
+            Operation {
+                gateway: 0,
+                start_us,
+                end_us: start_us + random.random_range(0..12),
+                call,
+                outcome,
+                backup: None,
+            }
         };
         let operations: Vec<_> = (1..=6).map(operation).collect();
         let is_sound = has_order(&operations, 0);

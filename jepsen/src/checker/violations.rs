@@ -32,6 +32,8 @@ pub enum Anomaly {
     GSingle,
     /// A cycle with several reads that missed a write, no two of them in a row.
     GNonadjacent,
+    /// A backup that the store lists cannot be verified or restored.
+    BrokenBackup,
     InternalError,
 }
 
@@ -41,7 +43,15 @@ pub struct Violations(BTreeMap<(Anomaly, String), u64>);
 
 impl Violations {
     pub fn add(&mut self, anomaly: Anomaly, subject: String, witness: &Operation) {
-        self.0.entry((anomaly, subject)).or_insert(witness.end_us);
+        match &witness.backup {
+            // A backup without an answer may have no end.
+            Some(backup) => self.add_at(anomaly, format!("{subject} in backup {backup}"), witness.start_us),
+            None => self.add_at(anomaly, subject, witness.end_us),
+        }
+    }
+
+    pub fn add_at(&mut self, anomaly: Anomaly, subject: String, time_us: u64) {
+        self.0.entry((anomaly, subject)).or_insert(time_us);
     }
 
     pub fn count(&self, anomaly: Anomaly) -> usize {

@@ -58,6 +58,11 @@ impl Sample {
             used: [kibibytes / 1024.0, disk_bytes(folder) as f64 / MEBIBYTE, descriptors as f64],
         })
     }
+
+    /// A folder that belongs to no process.
+    pub fn of_folder(seconds: f64, folder: &Path) -> Self {
+        Self { seconds, process: 0, used: [0.0, disk_bytes(folder) as f64 / MEBIBYTE, 0.0] }
+    }
 }
 
 /// Judges one resource of a node over the whole run, and over the time of each of its processes.

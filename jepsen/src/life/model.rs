@@ -85,10 +85,18 @@ impl Model {
 
     /// Compares a read that began at a version with the nearest of the states that it may have seen.
     pub fn judge(&self, version: usize, seen: &[Row], kept_from: i64) -> Vec<Finding> {
-        let Some(first) = version.checked_sub(self.forgotten) else { return Vec::new() };
-        let states = self.committed.iter().skip(first).chain(&self.pending);
-        states.map(|state| differences(state, seen, kept_from)).min_by_key(Vec::len).unwrap_or_default()
+        nearest_differences(&self.states_since(version), seen, kept_from)
     }
+
+    /// The states that the rows may have had from a version until now. Empty if some are forgotten.
+    pub fn states_since(&self, version: usize) -> Vec<Rc<[Row]>> {
+        let Some(first) = version.checked_sub(self.forgotten) else { return Vec::new() };
+        self.committed.iter().skip(first).chain(&self.pending).cloned().collect()
+    }
+}
+
+pub fn nearest_differences(states: &[Rc<[Row]>], seen: &[Row], kept_from: i64) -> Vec<Finding> {
+    states.iter().map(|state| differences(state, seen, kept_from)).min_by_key(Vec::len).unwrap_or_default()
 }
 
 /// One finding for each wrong row. Readings before `kept_from` may have been dropped, and do not count.

@@ -135,7 +135,7 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
 }
 
 /// The name of each policy, and the query that adds it and returns its job.
-pub fn policies() -> Vec<(String, String)> {
+pub fn policies(has_backups: bool) -> Vec<(String, String)> {
     let policy = |kind: &str, function: &str, table: &str, ticks: String| {
         let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL '4 seconds')");
         (format!("{kind} policy of {table}"), call)
@@ -148,5 +148,7 @@ pub fn policies() -> Vec<(String, String)> {
         policies.push(policy("refresh", "add_continuous_aggregate_policy", name, format!("{start}, 1")));
         policies.extend(expires.then(|| retention(name)));
     }
+    let backups = "SELECT add_backup_policy(every => '4 seconds', keep_all => '10 seconds', keep_daily => '0 seconds')";
+    policies.extend(has_backups.then(|| ("backup policy".to_owned(), backups.to_owned())));
     policies
 }

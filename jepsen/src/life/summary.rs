@@ -16,6 +16,8 @@ const FINDINGS_MAX: usize = 10_000;
 const FINDINGS_PRINTED: usize = 10;
 /// Kinds of calls that must succeed at least once, or the run has not shown what it claims.
 const REQUIRED: [&str; 4] = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
+/// A kind of call that is required in a life with backups.
+pub const BACKUP_CHECK: &str = "check of a backup";
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
@@ -31,9 +33,11 @@ pub struct Summary {
     pub tasks: BTreeMap<String, u64>,
     /// Copies of chunks that were read at the end.
     pub copies_read: u64,
+    /// Backups of the policy that were listed once and later no more. `None` in a life without backups.
+    pub backups_expired: Option<usize>,
     /// Times without an acknowledged transaction that lasted over a second: their ends and lengths, in microseconds.
     pub gaps_us: Vec<(u64, u64)>,
-    /// By node.
+    /// By node, and those of the backups' store.
     pub samples: BTreeMap<String, Vec<Sample>>,
 }
 
@@ -85,7 +89,9 @@ impl Summary {
     pub fn omissions(&self) -> Vec<&str> {
         let tasks = self.tasks.iter().filter(|(_, count)| **count == 0).map(|(task, _)| task.as_str());
         let has_succeeded = |kind: &str| self.calls.get(kind).is_some_and(|counts| counts[0] > 0);
-        tasks.chain(REQUIRED.into_iter().filter(|kind| !has_succeeded(kind))).collect()
+        let required = REQUIRED.into_iter().chain(self.backups_expired.map(|_| BACKUP_CHECK));
+        let expiry = (self.backups_expired == Some(0)).then_some("expiry of a backup");
+        tasks.chain(required.filter(|kind| !has_succeeded(kind))).chain(expiry).collect()
     }
 
     /// For each node, cells with the last and the greatest use of each resource, and its trend.

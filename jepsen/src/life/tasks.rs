@@ -10,6 +10,8 @@ use serde::Deserialize;
 /// Tasks that must run beside the policies.
 const REQUIRED: [&str; 8] =
     ["flush", "compaction", "compression", "purge", "scrub", "log recycling", "catalog image", "chunk removal"];
+/// Tasks that must run in a life with backups.
+const OF_BACKUPS: [&str; 3] = ["backup", "backup collector", "restore"];
 
 pub struct Tasks {
     /// Runs by task. A task that must run has an entry from the start.
@@ -33,6 +35,10 @@ impl Tasks {
     pub fn new(policies: BTreeMap<String, String>) -> Self {
         let names = REQUIRED.map(str::to_owned).into_iter().chain(policies.values().cloned());
         Self { counts: names.map(|name| (name, 0)).collect(), damaged: 0, policies, read_bytes: BTreeMap::new() }
+    }
+
+    pub fn require_backups(&mut self) {
+        self.counts.extend(OF_BACKUPS.map(|name| (name.to_owned(), 0)));
     }
 
     /// Counts the whole lines that a log has gained since the last call.

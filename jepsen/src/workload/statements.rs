@@ -44,6 +44,17 @@ pub fn setup(workload: Workload, copies: u8) -> Vec<String> {
     }
 }
 
+/// The names of a workload's tables.
+pub fn tables(workload: Workload) -> &'static [&'static str] {
+    match workload {
+        Workload::Append => &["appends"],
+        Workload::Register => &["registers"],
+        Workload::Bank => &["accounts", "transfers"],
+        Workload::Lists => &[lists::HYPERTABLE, lists::PLAIN_TABLE],
+        Workload::Moves | Workload::Life => &[],
+    }
+}
+
 /// One call on a connection.
 pub struct Attempt<'a> {
     pub client: &'a Client,

@@ -88,7 +88,9 @@ impl Catalog {
     /// Removes chunks whose decisions are known to all participants. Their files may be deleted.
     pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> Outcome {
         for id in chunks {
-            if let Some(chunk) = self.dropping.remove(id) {
+            if !self.is_kept_for_backup(*id)
+                && let Some(chunk) = self.dropping.remove(id)
+            {
                 for node in chunk.nodes() {
                     self.copies.remove(&(node, *id));
                 }

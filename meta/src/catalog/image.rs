@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::Reply;
 use meridian_proto::job::FIRST_JOB;
+use meridian_proto::time_mark::TimeMark;
 use meridian_proto::{CatalogVersion, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, wire};
 use prost::Message;
 
 use super::proposals::Answered;
+use super::time_marks::LoggedMark;
 use super::{Catalog, Counters, Outcome};
 
 /// Objects in one piece of a catalog: 8,192 chunks x 60 bytes = 0.5 MB.
@@ -36,6 +38,32 @@ struct CatalogMessage {
     producers: Vec<ProducerMessage>,
     #[prost(message, repeated, tag = "6")]
     marks: Vec<MarkMessage>,
+    #[prost(message, repeated, tag = "150")]
+    time_marks: Vec<TimeMarkMessage>,
+    /// Absent in images of releases that did not note alterations.
+    #[prost(uint64, optional, tag = "151")]
+    last_altered: Option<u64>,
+    #[prost(uint64, tag = "152")]
+    last_noted: u64,
+    #[prost(message, repeated, tag = "153")]
+    alterations: Vec<AlterationMessage>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TimeMarkMessage {
+    #[prost(message, required, tag = "1")]
+    mark: wire::TimeMark,
+    #[prost(bool, tag = "2")]
+    follows_gap: bool,
+}
+
+/// Version of the last alteration of a table or an object.
+#[derive(Clone, PartialEq, Message)]
+struct AlterationMessage {
+    #[prost(uint32, tag = "1")]
+    oid: u32,
+    #[prost(uint64, tag = "2")]
+    version: u64,
 }
 
 /// Mark of the last start of a node.
@@ -91,7 +119,7 @@ struct AnswerMessage {
 }
 
 impl Catalog {
-    /// The catalog as short messages: its counters, then one message for each proposer and each object.
+    /// The catalog as short messages: its counters, then one message for each proposer, object, mark and alteration.
     pub fn messages(&self) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
         let counters = self.counters;
         let head = CatalogMessage {
@@ -109,6 +137,9 @@ impl Catalog {
             oracle_upto: self.oracle_upto.0,
             producers: Vec::new(),
             marks: self.marks.iter().map(|(node, mark)| MarkMessage { node: node.0, mark: mark.0 }).collect(),
+            last_altered: Some(self.alterations.last.0),
+            last_noted: self.alterations.last_noted.0,
+            ..CatalogMessage::default()
         };
         let producers = self.proposals.producers.iter().map(|(id, answered)| CatalogMessage {
             producers: vec![encode_producer(*id, answered)],
@@ -118,7 +149,16 @@ impl Catalog {
             catalog_objects: vec![wire::CatalogObject::from(catalog_object).encode_to_vec()],
             ..CatalogMessage::default()
         });
-        std::iter::once(head).chain(producers).chain(catalog_objects).map(|message| message.encode_to_vec())
+        let time_marks = self.time_marks.0.values().map(|logged| CatalogMessage {
+            time_marks: vec![TimeMarkMessage { mark: logged.mark.into(), follows_gap: logged.follows_gap }],
+            ..CatalogMessage::default()
+        });
+        let alterations = self.alterations.by_oid.iter().map(|(oid, version)| CatalogMessage {
+            alterations: vec![AlterationMessage { oid: *oid, version: version.0 }],
+            ..CatalogMessage::default()
+        });
+        let messages = std::iter::once(head).chain(producers).chain(catalog_objects);
+        messages.chain(time_marks).chain(alterations).map(|message| message.encode_to_vec())
     }
 
     /// The whole catalog as one message. Messages in a row read as one.
@@ -186,14 +226,17 @@ impl Catalog {
 
 /// Builds a catalog from the output of [`Catalog::messages`], one message at a time.
 #[derive(Default)]
-pub struct CatalogDecoder(Option<Catalog>);
+pub struct CatalogDecoder {
+    catalog: Option<Catalog>,
+    has_alterations: bool,
+}
 
 impl CatalogDecoder {
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
         let message = CatalogMessage::decode(bytes).map_err(|error| ImageError(error.to_string()))?;
-        let catalog = match &mut self.0 {
+        let catalog = match &mut self.catalog {
             Some(catalog) => catalog,
-            None => self.0.insert(Catalog::from_head(&message)?),
+            None => self.catalog.insert(Catalog::from_head(&message)?),
         };
         for catalog_object in message.catalog_objects {
             let catalog_object = wire::CatalogObject::decode(catalog_object.as_slice())
@@ -204,13 +247,26 @@ impl CatalogDecoder {
             let (id, answered) = decode_producer(producer)?;
             catalog.proposals.producers.insert(id, answered);
         }
+        for TimeMarkMessage { mark, follows_gap } in message.time_marks {
+            let mark = TimeMark::from(mark);
+            catalog.time_marks.0.insert(mark.time, LoggedMark { mark, follows_gap });
+        }
+        if let Some(last) = message.last_altered {
+            self.has_alterations = true;
+            catalog.alterations.last = CatalogVersion(last);
+            catalog.alterations.last_noted = CatalogVersion(message.last_noted);
+        }
+        catalog.alterations.by_oid.extend(message.alterations.iter().map(|of| (of.oid, CatalogVersion(of.version))));
         catalog.changed.clear();
         Ok(())
     }
 
     /// Returns the catalog, unless it violates an invariant.
     pub fn finish(self) -> Result<Catalog, ImageError> {
-        let catalog = self.0.ok_or_else(|| ImageError("no message".to_owned()))?;
+        let mut catalog = self.catalog.ok_or_else(|| ImageError("no message".to_owned()))?;
+        if !self.has_alterations {
+            catalog.note_all_altered();
+        }
         catalog.validate().map_err(ImageError)?;
         Ok(catalog)
     }
@@ -243,4 +299,24 @@ fn decode_producer(message: ProducerMessage) -> Result<(ProducerId, Answered), I
     }
     let answered = Answered { used: message.used, forgotten_upto: Sequence(message.forgotten_upto), answers };
     Ok((ProducerId(message.producer), answered))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::{Lab, create_table};
+
+    #[test]
+    fn in_an_image_without_alterations_everything_counts_as_just_altered() {
+        let mut lab = Lab::new(1);
+        lab.ok(create_table("cpu"));
+        lab.add_data_node(2);
+        let whole = CatalogMessage::decode(lab.catalog.encode().as_slice()).unwrap();
+        let older = CatalogMessage { last_altered: None, last_noted: 0, alterations: Vec::new(), ..whole };
+        let catalog = Catalog::decode(&older.encode_to_vec()).unwrap();
+        let (table, version) = (lab.table("cpu").id, catalog.version());
+        assert!(lab.catalog.table_altered(table) < version);
+        assert_eq!((catalog.table_altered(table), catalog.last_altered()), (version, version));
+        assert_eq!(catalog.unaltered_since(version), [table.0]);
+    }
 }

@@ -23,6 +23,8 @@ const CRASH: &str = "job crash detected, see server logs";
 
 /// The setting between `timescaledb_pre_restore()` and `timescaledb_post_restore()`.
 const RESTORING: &str = "timescaledb.restoring";
+/// The procedure of the backup policy, of which a cluster has at most one.
+const BACKUP_POLICY: &str = "_timescaledb_functions.policy_backup";
 
 impl Catalog {
     /// The id is given out before the job is created, so that a transaction knows it before its commit.
@@ -38,6 +40,9 @@ impl Catalog {
         match &job.action {
             Some(action) if !self.has_role(action.owner) => {
                 return Err(Refusal::Conflict(format!("the owner of job {} was dropped", job.id)));
+            }
+            Some(_) if job.procedure == BACKUP_POLICY && self.jobs.values().any(|of| of.procedure == BACKUP_POLICY) => {
+                return Err(Refusal::catalog(DUPLICATE_OBJECT, "backup policy already exists"));
             }
             Some(_) => {}
             None => self.check_policy(&job)?,

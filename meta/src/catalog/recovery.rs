@@ -71,6 +71,7 @@ impl Catalog {
             catalog.record(version, setting);
         }
         catalog.changed.clear();
+        catalog.note_all_altered();
         catalog.validate().map(|()| (catalog, founder))
     }
 

@@ -5,11 +5,15 @@ use meridian_proto::Refusal;
 use meridian_proto::catalog::{CatalogObjectKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::Reply;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use meridian_proto::time_mark::RESTORE_POINT_PREFIX;
 
 use super::{Catalog, Outcome};
 
 /// TimescaleDB's limit of the default replication factor.
 const REPLICATION_FACTOR_MAX: u32 = 65_536;
+
+/// Restore points that keep their names. Every node holds them: 1,000 x 100 bytes = 100 KB.
+const RESTORE_POINTS_MAX: usize = 1000;
 
 impl Catalog {
     pub(super) fn default_factor(&self) -> u16 {
@@ -30,8 +34,21 @@ impl Catalog {
             Some(value) => self.settings.insert(name.clone(), value),
             None => self.settings.remove(&name),
         };
+        if name.starts_with(RESTORE_POINT_PREFIX) {
+            self.forget_restore_point();
+        }
         self.changed.insert(CatalogObjectKey::Setting(name));
         Ok(Reply::Done)
+    }
+
+    /// Forgets the oldest restore point if there are too many. Its backup stays.
+    fn forget_restore_point(&mut self) {
+        let points = || self.settings.iter().filter(|(name, _)| name.starts_with(RESTORE_POINT_PREFIX));
+        let oldest = points().min_by_key(|(_, time)| time.parse::<i64>().ok()).map(|(name, _)| name.clone());
+        if let Some(name) = oldest.filter(|_| points().count() > RESTORE_POINTS_MAX) {
+            self.settings.remove(&name);
+            self.changed.insert(CatalogObjectKey::Setting(name));
+        }
     }
 }
 

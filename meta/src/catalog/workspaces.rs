@@ -27,6 +27,7 @@ impl Catalog {
             prepared: vec![],
             stages: None,
             commit: None,
+            transfer: None,
         });
         Ok(Reply::Oid(oid))
     }
@@ -112,6 +113,7 @@ impl Catalog {
             (WorkspaceStep::Prepare { commands: prepared, stages }, false) => {
                 self.put_workspace(Workspace { prepared, stages, ..workspace })
             }
+            (WorkspaceStep::Transfer(step), false) => return self.step_transfer(version, workspace, step),
             (WorkspaceStep::Commit(_), true) if workspace.commit.is_some() => {}
             (WorkspaceStep::Commit(commit), true) => self.commit_workspace(version, workspace, commit)?,
             (WorkspaceStep::Close { .. }, false) | (WorkspaceStep::Close { is_resolved: true }, true) => {

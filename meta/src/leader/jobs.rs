@@ -1,13 +1,14 @@
 //! Decides which jobs are due, and records for each run a lease of an access node. That node learns of the lease from
 //! the catalog, and runs the job.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_proto::NodeId;
 use meridian_proto::catalog::NodeState;
-use meridian_proto::{NodeId, TimeUs};
 
 use super::{Observed, attempt};
+use crate::oracle::marks::now;
 use crate::raft::Group;
 
 /// Interval of the search for due jobs, and so the longest delay of a start.
@@ -33,8 +34,4 @@ fn runners(group: &Group, observed: &Observed, dead_after: Duration) -> Vec<Node
     });
     nodes.retain(|node| observed.heartbeat(*node).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2));
     nodes
-}
-
-fn now() -> TimeUs {
-    TimeUs(i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or_default())
 }

@@ -168,6 +168,9 @@ fn hint_of(refusal: Refusal) -> Option<String> {
         }
         Refusal::Overloaded(_) => "Use fewer connections at once, and send it again later.",
         Refusal::DiskFull(_) => DISK_FULL_HINT,
+        Refusal::Snapshot { .. } => {
+            "Deleted rows are kept for \"data.history\". restore_table() gets an older state from a backup."
+        }
         Refusal::Statement { sqlstate, .. } if sqlstate == OUT_OF_MEMORY => {
             "Ask for fewer rows or groups at once, or raise \"data.scan_memory\"."
         }

@@ -94,10 +94,6 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
 
 /// The error for a function that Meridian lacks; `None` if PostgreSQL and TimescaleDB lack it too.
 pub fn is_missing(name: &str) -> Option<SqlError> {
-    if name == "create_distributed_restore_point" {
-        let hint = "There is no restore to a point in time. pg_dump reads one snapshot of the whole cluster.";
-        return Some(SqlError::unsupported("restore points are not supported").with_hint(hint));
-    }
     NAMES.split(' ').any(|known| known == name).then(|| {
         SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.")

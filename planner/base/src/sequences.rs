@@ -10,6 +10,7 @@ use meridian_proto::Refusal;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Sequence, SequenceRange};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
+use meridian_proto::transfer::LAST_RESTORE;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -36,6 +37,8 @@ struct Inner {
     /// Last value that a session got from a sequence, by session and sequence.
     given: HashMap<(i32, u32), i64>,
     last: HashMap<i32, u32>,
+    /// The last restore of the cluster when the ranges were reserved.
+    restore: Option<String>,
 }
 
 impl std::fmt::Debug for Sequences {
@@ -51,6 +54,7 @@ impl Sequences {
 
     /// The next `count` values of a sequence, for a session.
     pub fn next(&self, session: i32, oid: u32, count: usize) -> Result<Vec<i64>, SqlError> {
+        self.notice_restore();
         let mut values = Vec::with_capacity(count);
         while values.len() < count {
             let missing = (count - values.len()) as u64;
@@ -130,6 +134,16 @@ impl Sequences {
 
     pub fn is_pending(&self, oid: u32) -> bool {
         self.lock().pending.contains_key(&oid)
+    }
+
+    /// A restore may bring back a dropped sequence with its OID, and the catalog then gives its values again.
+    fn notice_restore(&self) {
+        let Some((cluster, _)) = &self.catalog else { return };
+        let (view, mut inner) = (cluster.catalog.current(), self.lock());
+        if view.setting(LAST_RESTORE) != inner.restore.as_deref() {
+            inner.restore = view.setting(LAST_RESTORE).map(str::to_owned);
+            inner.ranges.clear();
+        }
     }
 
     fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {

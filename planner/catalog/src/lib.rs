@@ -6,8 +6,10 @@
 
 pub mod origins;
 pub mod actor;
+pub mod backups;
 pub mod statement_catalog;
 mod access;
+mod past;
 pub mod new_objects;
 pub mod continuous;
 mod virtual_table;

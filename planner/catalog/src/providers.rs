@@ -27,10 +27,17 @@ use crate::{sequence_functions, system};
 
 impl Relations for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
-        match self.named_chunk(&Name { schema: schema.map(str::to_owned), name: name.to_owned() }) {
-            Some(Relation::Chunk(table, _)) => self.check_table(&table, Privileges::SELECT),
-            _ => self.check_read(schema, name),
+        let written = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        if let Some(Relation::Chunk(table, _)) = self.named_chunk(&written) {
+            self.check_table(&table, Privileges::SELECT)?;
+            return self.check_past_table(&table);
         }
+        self.check_read(schema, name)?;
+        if self.overlay.past.is_some() {
+            self.resolve(&written).map_or(Ok(()), |table| self.check_past_table(&table))?;
+            self.object(&written).map_or(Ok(()), |object| self.check_past_object(&object))?;
+        }
+        Ok(())
     }
 
     fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {

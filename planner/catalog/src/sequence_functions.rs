@@ -109,6 +109,10 @@ impl ScalarUDFImpl for SequenceFunction {
 impl SequenceFunction {
     fn run(&self, arguments: &[ArrayRef], rows: usize) -> Result<ArrayRef, SqlError> {
         let (sequences, session) = (&self.environment.sequences, self.environment.pid);
+        // `read_only` alone does not tell, since it also holds within a function that a column's default calls.
+        if self.catalog.overlay.past.is_some() && matches!(self.function, Function::Next | Function::Set) {
+            self.environment.check_may_write(&self.name)?;
+        }
         match self.function {
             Function::Next => {
                 // Almost always, all rows use the same sequence. Then their values are reserved together.

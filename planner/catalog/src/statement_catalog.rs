@@ -20,10 +20,12 @@ use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+use meridian_proto::time_mark::TimeMark;
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{ChunkId, ColumnId, NodeId, TableId};
+use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
 
 use crate::actor::Actor;
+use crate::backups::Backups;
 
 pub const PUBLIC: &str = "public";
 
@@ -57,6 +59,20 @@ pub struct Overlay {
     pub trigger_depth: i32,
     /// The data node to whose chunks `distributed_exec` limits the hypertables.
     pub node: Option<NodeId>,
+    pub past: Option<Past>,
+}
+
+/// The earlier state that a transaction `AS OF SYSTEM TIME` reads.
+#[derive(Clone, Debug)]
+pub struct Past {
+    pub mark: TimeMark,
+    /// Version of the last statement's view, and the sorted OIDs of the tables and objects that are as at the mark.
+    /// `None` before the first snapshot, when statements are only described.
+    pub unaltered: Option<(CatalogVersion, Arc<[u32]>)>,
+    /// The role that chose the time.
+    pub began_as: String,
+    /// The role of the running statement.
+    pub runs_as: String,
 }
 
 /// A chunk that the open transaction drops at its commit.
@@ -76,7 +92,7 @@ impl Overlay {
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
     }
 
-    /// Whether the transaction has changed no table or other object.
+    /// Whether the transaction sees today's tables and objects, and has changed none.
     pub fn is_empty(&self) -> bool {
         self.dropped.is_empty()
             && self.altered.is_empty()
@@ -86,6 +102,7 @@ impl Overlay {
             && self.jobs.is_empty()
             && self.results.is_empty()
             && self.node.is_none()
+            && self.past.is_none()
     }
 
     pub fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Arc<Table>> {
@@ -165,6 +182,8 @@ pub struct StatementCatalog {
     /// Whether a name is a relation of `pg_catalog`, which hides tables of other schemas.
     pub is_system_name: fn(&str) -> bool,
     pub maintenance: Arc<dyn ChunkMaintenance>,
+    /// `None` without a cluster.
+    pub backups: Option<Backups>,
     pub database: String,
     /// Schemas in which names without one are searched, after the temporary schema.
     pub search_path: Vec<String>,

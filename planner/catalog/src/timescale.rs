@@ -4,6 +4,7 @@
 
 mod chunk_rows;
 pub mod catalog_functions;
+mod backup_views;
 pub(crate) mod cluster_views;
 pub(crate) mod information;
 pub(crate) mod maintenance;

@@ -18,6 +18,7 @@ use futures::stream::{self, BoxStream};
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_proto::TimeUs;
 
 pub(crate) type Row = Vec<ScalarValue>;
 pub(crate) type ReadRows = BoxFuture<'static, Result<Vec<Row>, SqlError>>;
@@ -142,6 +143,10 @@ pub(crate) fn text(text: impl Into<String>) -> ScalarValue {
 /// A `bigint`. Numbers that are too large become the maximum.
 pub(crate) fn count(count: u64) -> ScalarValue {
     ScalarValue::Int64(Some(i64::try_from(count).unwrap_or(i64::MAX)))
+}
+
+pub(crate) fn time(time: TimeUs) -> ScalarValue {
+    ScalarValue::TimestampMicrosecond(Some(time.0), Some(Arc::from("UTC")))
 }
 
 pub(crate) fn texts(texts: impl IntoIterator<Item = String>) -> ScalarValue {

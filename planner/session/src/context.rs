@@ -11,6 +11,7 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, TaskContext};
+use meridian_backup::Runner;
 use meridian_client::cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::string_budget::set_bytes_max;
@@ -30,6 +31,7 @@ use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::texts::{TEXT_BATCH_ROWS, TURN_BYTES};
 use meridian_proto::NodeId;
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
+use meridian_store::Locations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
@@ -60,6 +62,7 @@ pub struct GatewayContext {
     pub cluster: Cluster,
     pub transactions: Transactions,
     pub node: NodeId,
+    pub(crate) backups: Arc<Runner>,
     pub runtime: Arc<RuntimeEnv>,
     /// Functions, options and rules that all statements start with.
     pub(crate) base: SessionState,
@@ -94,6 +97,7 @@ impl GatewayContext {
         transactions: Transactions,
         node: NodeId,
         resources: &StatementResources,
+        locations: Locations,
     ) -> Result<Arc<Self>, SqlError> {
         let memory_bytes = resources.memory_bytes;
         let pool = TrackConsumersPool::new(OperatorPool::new(memory_bytes, OPERATOR_BYTES_MIN), CONSUMERS_NAMED);
@@ -117,10 +121,12 @@ impl GatewayContext {
         })?;
         let sequences = Arc::new(Sequences::new(cluster.clone()));
         let peers = Peers { cluster: cluster.clone(), node };
+        let backups = Runner { cluster: cluster.clone(), transactions: transactions.clone(), node, locations };
         Ok(Arc::new(Self {
             cluster,
             transactions,
             node,
+            backups: Arc::new(backups),
             runtime,
             base,
             tasks,

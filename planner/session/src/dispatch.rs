@@ -63,7 +63,7 @@ impl Session {
                 None => self.call(query, parameters, cancel).await,
             },
             Statement::Code(code) => self.run_code(code, parameters).await,
-            Statement::Begin { modes, start } => self.begin(*modes, *start),
+            Statement::Begin { modes, start } => Box::pin(self.begin(modes, *start, cancel)).await,
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
             Statement::Rollback { chain } => self.end(false, *chain).await,
             Statement::Savepoint { name } => self.savepoint(name),
@@ -78,10 +78,15 @@ impl Session {
             Statement::CreateExtension { name } => self.create_extension(name),
             Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {
-                self.set_modes(*modes, *session)?;
+                if *session {
+                    self.set_modes(modes, true)?
+                } else {
+                    Box::pin(self.set_transaction(modes, cancel)).await?
+                }
                 Ok(Outcome::Done { tag: "SET".to_owned() })
             }
             Statement::Set { name, value, local } => {
+                self.check_past_setting(name)?;
                 // This node's catalog may lag behind an acknowledged CREATE ROLE or REVOKE.
                 if is_role(name) {
                     Box::pin(self.describing_catalog(true)).await?;
@@ -91,7 +96,10 @@ impl Session {
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
             Statement::Vacuum { tag, queries } => self.vacuum(tag, queries).await,
-            Statement::Reset { name } => self.reset(name.as_deref()),
+            Statement::Reset { name } => {
+                self.check_past_setting(name.as_deref().unwrap_or_default())?;
+                self.reset(name.as_deref())
+            }
             Statement::DiscardAll => self.discard_all(),
             Statement::Prepare { name, types, statement } => {
                 let known: Vec<_> = types.iter().cloned().map(Some).collect();

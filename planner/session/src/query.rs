@@ -16,8 +16,9 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::types::{OID, Type, Typmod};
+use meridian_planner_catalog::backups::Backups;
 use meridian_planner_catalog::origins::traced_columns;
-use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{Overlay, Past, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::Planning;
@@ -83,6 +84,7 @@ impl Session {
         overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
         overlay.results.clone_from(&self.results);
         overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
+        overlay.past = self.past().map(|past| Past { runs_as: self.role_name(), ..past.clone() });
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
@@ -94,6 +96,7 @@ impl Session {
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
             maintenance: source,
+            backups: Some(Backups { runner: Arc::clone(&self.gateway.backups), notices: Arc::clone(&self.notices) }),
             database: self.database.clone(),
             search_path,
             is_in_view: false,

@@ -194,6 +194,7 @@ impl Bench {
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
             maintenance: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
+            backups: None,
             database: "meridian".to_owned(),
             search_path: vec!["public".to_owned()],
             is_in_view: false,

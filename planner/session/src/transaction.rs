@@ -3,6 +3,7 @@
 pub(crate) mod open;
 pub(crate) mod pending_ddl;
 pub(crate) mod savepoints;
+mod as_of;
 mod shared_snapshots;
 mod dropped_chunks;
 mod table_locks;
@@ -115,20 +116,38 @@ impl Session {
         self.transaction = Some(OpenTransaction::new(extent, clock_us()));
     }
 
-    pub(crate) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
+    pub(crate) async fn begin(
+        &mut self,
+        modes: &TransactionModes,
+        start: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
         match &mut self.transaction {
             // Earlier statements of the same message become part of the transaction.
             Some(open) if !open.is_block() => open.extent = Extent::Block,
             Some(_) => self.notice("WARNING", ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"),
             None => self.open(Extent::Block),
         }
-        self.set_modes(modes, false)?;
+        self.set_transaction(modes, cancel).await?;
         let tag = if start { "START TRANSACTION" } else { "BEGIN" };
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
-    /// SET TRANSACTION or SET SESSION CHARACTERISTICS.
-    pub(crate) fn set_modes(&mut self, modes: TransactionModes, session: bool) -> Result<(), SqlError> {
+    pub(crate) async fn set_transaction(
+        &mut self,
+        modes: &TransactionModes,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.check_past_modes(modes)?;
+        self.set_modes(modes, false)?;
+        match &modes.as_of {
+            Some(text) => Box::pin(self.go_to_past(text, cancel)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Sets the isolation level and the access mode, of the transaction or as the session's defaults.
+    pub(crate) fn set_modes(&mut self, modes: &TransactionModes, session: bool) -> Result<(), SqlError> {
         let began = self.transaction.as_ref().is_some_and(OpenTransaction::has_run);
         if let Some(isolation) = modes.isolation {
             check_isolation(isolation)?;
@@ -158,12 +177,15 @@ impl Session {
     }
 
     fn isolation(&self) -> Isolation {
+        if self.past().is_some() {
+            return Isolation::RepeatableRead;
+        }
         Isolation::parse(self.settings().text("transaction_isolation")).unwrap_or(Isolation::ReadCommitted)
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
         let name = if self.transaction.is_some() { "transaction_read_only" } else { "default_transaction_read_only" };
-        self.settings().is_on(name)
+        self.past().is_some() || self.settings().is_on(name)
     }
 
     pub(crate) fn check_may_write(&self, what: &str) -> Result<(), SqlError> {
@@ -193,8 +215,12 @@ impl Session {
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
         }
         let commits = commits && !failed;
-        let modes =
-            chain.then(|| TransactionModes { isolation: Some(self.isolation()), read_only: Some(self.is_read_only()) });
+        let modes = chain.then(|| TransactionModes {
+            isolation: Some(self.isolation()),
+            read_only: Some(self.is_read_only()),
+            as_of: None,
+        });
+        let mark = self.past().map(|past| past.mark);
         if commits {
             self.commit().await?;
         } else {
@@ -202,7 +228,8 @@ impl Session {
         }
         if let Some(modes) = modes {
             self.open(Extent::Block);
-            self.set_modes(modes, false)?;
+            self.set_modes(&modes, false)?;
+            mark.map_or(Ok(()), |mark| self.read_at(mark))?;
         }
         Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
     }
@@ -284,6 +311,9 @@ impl Session {
             && let Some(pinned) = open.pinned.clone()
         {
             return Ok(StatementSnapshot { command: open.next_command(), ..pinned });
+        }
+        if let Some(past) = self.past().cloned() {
+            return Box::pin(self.past_snapshot(past, cancel)).await;
         }
         let keeps = self.keeps_snapshot();
         let (snapshot, version, view) = match self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps)

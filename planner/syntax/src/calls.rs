@@ -15,14 +15,19 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 10] = [
+pub const PROCEDURES: [&str; 15] = [
+    "backup_cluster",
     "cleanup_copy_chunk_operation",
     "copy_chunk",
+    "drop_backup",
     "move_chunk",
+    "policy_backup",
     "policy_compression",
     "policy_reorder",
     "policy_retention",
     "recompress_chunk",
+    "restore_cluster",
+    "restore_table",
     "run_job",
     REFRESH,
     REFRESH_POLICY,

@@ -197,13 +197,20 @@ impl Dialect for Postgres {
 }
 
 /// The operator that comes next, if ANY, SOME or ALL follows it. sqlparser allows only a few operators there.
-fn quantified_operator(parser: &Parser) -> Option<BinaryOperator> {
-    let [operator, word, open] = parser.peek_tokens_ref();
+fn quantified_operator(parser: &mut Parser) -> Option<BinaryOperator> {
+    // pg_dump and psql write `OPERATOR(pg_catalog.=)`.
+    let is_qualified = keyword_at(parser, 0) == Keyword::OPERATOR
+        && matches!(&parser.peek_nth_token_ref(2).token, Token::Word(schema) if schema.value == "pg_catalog")
+        && [(1, Token::LParen), (3, Token::Period), (5, Token::RParen)]
+            .iter()
+            .all(|(ahead, token)| parser.peek_nth_token_ref(*ahead).token == *token);
+    let (at, length) = if is_qualified { (4, 6) } else { (0, 1) };
+    let [operator, word, open] = [at, length, length + 1].map(|ahead| parser.peek_nth_token_ref(ahead));
     let (Token::Word(word), Token::LParen) = (&word.token, &open.token) else { return None };
     if !matches!(word.keyword, Keyword::ANY | Keyword::SOME | Keyword::ALL) {
         return None;
     }
-    Some(match &operator.token {
+    let operator = match &operator.token {
         Token::Eq => BinaryOperator::Eq,
         Token::Neq => BinaryOperator::NotEq,
         Token::Lt => BinaryOperator::Lt,
@@ -214,12 +221,13 @@ fn quantified_operator(parser: &Parser) -> Option<BinaryOperator> {
             let is_operator = |symbol: &String| symbol.chars().all(|c| PostgreSqlDialect {}.is_custom_operator_part(c));
             BinaryOperator::Custom(Some(other.to_string()).filter(is_operator)?)
         }
-    })
+    };
+    (0..length).for_each(|_| parser.advance_token());
+    Some(operator)
 }
 
-/// Parses `operator ANY (array or query)`.
+/// Parses `ANY (array or query)` after its operator.
 fn quantified(parser: &mut Parser, left: &Expr, compare_op: BinaryOperator) -> Result<Expr, ParserError> {
-    parser.advance_token();
     let word = parser.expect_one_of_keywords(&[Keyword::ANY, Keyword::SOME, Keyword::ALL])?;
     let is_select = matches!(keyword_at(parser, 1), Keyword::SELECT | Keyword::WITH);
     let right = if is_select || is_values(parser) {

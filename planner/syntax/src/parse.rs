@@ -378,6 +378,8 @@ fn transaction_modes(cursor: &mut Cursor) -> Result<TransactionModes, SqlError> 
             modes.read_only = Some(true);
         } else if cursor.eat_words(&["read", "write"]) {
             modes.read_only = Some(false);
+        } else if modes.as_of.is_none() && cursor.eat_words(&["as", "of", "system", "time"]) {
+            modes.as_of = Some(cursor.string().ok_or_else(|| cursor.error())?);
         } else if cursor.eat_words(&["not", "deferrable"]) || cursor.eat_word("deferrable") {
         } else {
             return Err(cursor.error());
@@ -441,7 +443,11 @@ fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
 
 fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat_words(&["session", "characteristics", "as", "transaction"]) {
-        return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: true });
+        let modes = transaction_modes(cursor)?;
+        if modes.as_of.is_some() {
+            return Err(SqlError::new(SYNTAX_ERROR, "AS OF SYSTEM TIME cannot be set for a whole session"));
+        }
+        return Ok(Statement::SetTransaction { modes, session: true });
     }
     let local = cursor.eat_word("local");
     let _ = !local && cursor.is_word("session") && !cursor.is_word_at(1, "authorization") && cursor.eat_word("session");
@@ -758,7 +764,7 @@ mod tests {
         expect("SET my.name = on", "my.name", "on", false);
         assert!(matches!(one("SHOW TIME ZONE"), Statement::Show { name } if name == "timezone"));
         assert!(matches!(one("RESET ALL"), Statement::Reset { name: None }));
-        let modes = TransactionModes { isolation: Some(Isolation::Serializable), read_only: Some(true) };
+        let modes = TransactionModes { isolation: Some(Isolation::Serializable), read_only: Some(true), as_of: None };
         assert!(
             matches!(one("BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY"), Statement::Begin { modes: m, start: false } if m == modes)
         );

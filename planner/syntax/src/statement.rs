@@ -522,10 +522,12 @@ pub enum ChunkInterval {
     Integer(i64),
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionModes {
     pub isolation: Option<Isolation>,
     pub read_only: Option<bool>,
+    /// Text of AS OF SYSTEM TIME: a timestamp, an interval, or the name of a restore point.
+    pub as_of: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -267,6 +267,9 @@ impl From<Command> for wire::Command {
             Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
             Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
+            Command::NoteMarks { marks, follows_gap } => {
+                Wire::NoteMarks(wire::NoteMarks { marks: into_all(marks), follows_gap })
+            }
             Command::OpenWorkspace { node } => Wire::OpenWorkspace(node.0),
             Command::Workspace { oid, step } => Wire::Workspace(wire::WorkspaceStep { oid, step: Some(step.into()) }),
             Command::AllocateOids { count } => Wire::AllocateOids(count),
@@ -360,6 +363,7 @@ impl TryFrom<wire::Command> for Command {
             }
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
+            Wire::NoteMarks(note) => Self::NoteMarks { marks: into_all(note.marks), follows_gap: note.follows_gap },
             Wire::OpenWorkspace(node) => Self::OpenWorkspace { node: NodeId(node) },
             Wire::Workspace(step) => {
                 Self::Workspace { oid: step.oid, step: required(step.step, "step of a workspace")?.try_into()? }
@@ -523,6 +527,10 @@ mod tests {
             Command::ForgetChunks { chunks: vec![ChunkId(3), ChunkId(u64::MAX)] },
             Command::AllocateProducer,
             Command::ExtendOracle { upto: Ts(u64::MAX) },
+            Command::NoteMarks {
+                marks: vec![wire::TimeMark { time: -1, snapshot: 2, version: 3 }.into()],
+                follows_gap: true,
+            },
             Command::Batch(vec![]),
         ]
     }

@@ -18,6 +18,7 @@ impl From<Workspace> for wire::Workspace {
             prepared: into_all(workspace.prepared),
             stages: workspace.stages.map(Into::into),
             commit: workspace.commit.map(|commit| commit.0),
+            transfer: workspace.transfer.map(Into::into),
         }
     }
 }
@@ -35,6 +36,7 @@ impl TryFrom<wire::Workspace> for Workspace {
             prepared: convert_all(wire.prepared)?,
             stages: wire.stages.map(TryInto::try_into).transpose()?,
             commit: wire.commit.map(Ts),
+            transfer: wire.transfer.map(TryInto::try_into).transpose()?,
         })
     }
 }
@@ -98,6 +100,7 @@ impl From<WorkspaceStep> for Step {
             }
             WorkspaceStep::Lock(locks) => Self::Lock(wire::LockTables { locks: into_all(locks) }),
             WorkspaceStep::Unlock(numbers) => Self::Unlock(wire::UnlockTables { numbers }),
+            WorkspaceStep::Transfer(step) => Self::Transfer(step.into()),
             WorkspaceStep::Commit(commit) => Self::Commit(commit.0),
             WorkspaceStep::Close { is_resolved } => Self::Close(is_resolved),
         }
@@ -116,6 +119,7 @@ impl TryFrom<Step> for WorkspaceStep {
             },
             Step::Lock(lock) => Self::Lock(convert_all(lock.locks)?),
             Step::Unlock(unlock) => Self::Unlock(unlock.numbers),
+            Step::Transfer(step) => Self::Transfer(step.try_into()?),
             Step::Commit(commit) => Self::Commit(Ts(commit)),
             Step::Close(is_resolved) => Self::Close { is_resolved },
         })

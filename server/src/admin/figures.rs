@@ -3,7 +3,10 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 
+use meridian_client::cluster::Cluster;
+use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::wire;
 
 type Reading = Pin<Box<dyn Future<Output = Figures> + Send>>;
@@ -14,6 +17,7 @@ type Read = Box<dyn Fn(Figures) -> Reading + Send + Sync>;
 pub struct Sources {
     access: Arc<OnceLock<Read>>,
     data: Arc<OnceLock<Read>>,
+    catalog: Arc<OnceLock<Cluster>>,
 }
 
 /// All values of `/metrics`, read at one moment.
@@ -38,6 +42,8 @@ pub struct Figures {
     pub raft_is_short_of_space: bool,
     /// The health of all chunks, on the meta leader only.
     pub placement: Option<wire::PlacementStatus>,
+    /// Age of the last backup's snapshot, on access nodes only.
+    pub backup_age: Option<Duration>,
     pub shards: Vec<ShardFigures>,
 }
 
@@ -77,8 +83,18 @@ impl Sources {
         let _ = self.data.set(Box::new(move |figures| Box::pin(read(figures))));
     }
 
+    /// Sets the source of the figures that an access node finds in the catalog.
+    pub fn set_catalog(&self, cluster: Cluster) {
+        let _ = self.catalog.set(cluster);
+    }
+
+    fn backup_age(&self) -> Option<Duration> {
+        let us = self.catalog.get()?.catalog.current().setting(LAST_BACKUP)?.parse().ok()?;
+        Some((SystemTime::UNIX_EPOCH + Duration::from_micros(us)).elapsed().unwrap_or_default())
+    }
+
     pub async fn figures(&self) -> Figures {
-        let mut figures = Figures::default();
+        let mut figures = Figures { backup_age: self.backup_age(), ..Figures::default() };
         for source in [&self.access, &self.data] {
             if let Some(read) = source.get() {
                 figures = read(figures).await;

@@ -82,6 +82,9 @@ pub fn render(figures: &Figures) -> prometheus::Result<String> {
     for (name, help, value) in GAUGES {
         add_gauge(&registry, name, help, value(figures))?;
     }
+    if let Some(age) = figures.backup_age {
+        add_gauge(&registry, "meridian_backup_age_seconds", "Age of the state in the last backup.", age.as_secs())?;
+    }
     if let Some(placement) = &figures.placement {
         for (name, help, value) in PLACEMENT_GAUGES {
             add_gauge(&registry, name, help, value(placement))?;

@@ -5,6 +5,9 @@ pub mod table;
 mod cluster;
 mod start;
 mod config;
+mod operation;
+mod backup;
+mod restore;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -58,6 +61,12 @@ Examples:
     /// Wait until the chunks are spread evenly, show the moves that this takes, or pause them
     #[command(after_help = "Example: meridian rebalance --plan")]
     Rebalance(cluster::RebalanceArgs),
+    /// Take, list, verify and drop backups
+    #[command(subcommand, after_help = backup::EXAMPLES)]
+    Backup(backup::BackupVerb),
+    /// Restore a backup into an empty cluster
+    #[command(after_help = restore::EXAMPLES)]
+    Restore(restore::RestoreArgs),
     /// Create certificates for nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),
@@ -106,6 +115,8 @@ impl Cli {
             Command::Cluster { verb } => cluster::run_cluster(verb),
             Command::Node { verb } => cluster::run_node(verb),
             Command::Rebalance(args) => cluster::run_rebalance(&args),
+            Command::Backup(verb) => backup::run(verb),
+            Command::Restore(args) => restore::run(&args),
             Command::Cert(args) => cert::run(args),
             Command::Demo(args) => crate::demo::run(args),
             Command::Import(args) => crate::import::run(args),

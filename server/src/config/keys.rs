@@ -26,6 +26,12 @@ pub enum Form {
     /// A time in milliseconds, or with a unit: `500ms`, `2s`.
     Duration,
     Choice(&'static [&'static str]),
+    /// `true` or `false`.
+    Flag,
+    /// A URL without credentials.
+    Url,
+    /// A text that is never shown, and that no command line may carry.
+    Secret,
 }
 
 const ROLES: &[&str] = &["all", "access", "data"];
@@ -259,6 +265,39 @@ pub const KEYS: &[Key] = &[
         form: Form::Bytes,
         default: "64MiB",
         meaning: "size of a file of a shard's log; up to two stand ready beside the one in use",
+    },
+    Key {
+        name: "backup.url",
+        form: Form::Url,
+        default: "",
+        meaning: "where backups go, the same on every node: file:///shared/folder or s3://bucket/prefix; empty: nowhere",
+    },
+    Key {
+        name: "backup.timeout",
+        form: Form::Duration,
+        default: "60s",
+        meaning: "longest wait for one request to the store of backups, which carries at most 8MiB",
+    },
+    Key {
+        name: "restore.url",
+        form: Form::Url,
+        default: "",
+        meaning: "a further store, which is only read; empty: only backup.url",
+    },
+    Key {
+        name: "s3.endpoint",
+        form: Form::Url,
+        default: "",
+        meaning: "http://host:port or https://host:port of the S3 server; empty: Amazon's",
+    },
+    Key { name: "s3.region", form: Form::Text, default: "", meaning: "region of the bucket; empty: us-east-1" },
+    Key { name: "s3.access_key_id", form: Form::Secret, default: "", meaning: "name of the key for S3" },
+    Key { name: "s3.secret_access_key", form: Form::Secret, default: "", meaning: "secret of the key for S3" },
+    Key {
+        name: "s3.instance_role",
+        form: Form::Flag,
+        default: "false",
+        meaning: "whether to ask the cloud's metadata service for credentials, in place of a key",
     },
     Key {
         name: "log.format",

@@ -15,6 +15,9 @@ use crate::failure::Failure;
 const OTHER_VARIABLES: &[&str] =
     &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER", "MERIDIAN_CERTS", "MERIDIAN_FROM", "MERIDIAN_TO"];
 
+/// Stands for a secret wherever values are shown.
+const HIDDEN: &str = "<hidden>";
+
 /// All keys with their values.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -27,7 +30,13 @@ pub enum Value {
     Text(String),
     Count(u64),
     List(Vec<String>),
+    Flag(bool),
+    Secret(Secret),
 }
+
+/// A text that only [`Settings::secret`] gives away.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
 
 /// The layer from which a value comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,6 +140,10 @@ impl Settings {
 
     fn add_text(&mut self, name: &str, text: &str, origin: Origin) -> Result<(), Failure> {
         let Some(key) = keys::find(name) else { return Err(unknown(name, &origin.to_string())) };
+        if key.form == Form::Secret && matches!(origin, Origin::Flag(_)) {
+            let reason = format!("would show in the list of processes; put it in the file or in {}", key.variable());
+            return Err(wrong(key, &origin, &reason));
+        }
         let value = from_text(key, text).map_err(|reason| wrong(key, &origin, &reason))?;
         self.values.insert(key.name, (value, origin));
         Ok(())
@@ -139,6 +152,14 @@ impl Settings {
     /// All keys, in the order of the list.
     pub fn iter(&self) -> impl Iterator<Item = (&'static Key, &Value, &Origin)> {
         KEYS.iter().filter_map(|key| self.values.get(key.name).map(|(value, origin)| (key, value, origin)))
+    }
+
+    /// The failure for a value that has the right form, but cannot be used.
+    pub fn refuse(&self, name: &str, reason: &str) -> Failure {
+        match self.origin(name) {
+            Origin::Default => Failure::usage(format!("`{name}` {reason}")),
+            origin => Failure::usage(format!("{origin}: `{name}` {reason}")),
+        }
     }
 
     /// The origin of a key's value.
@@ -151,8 +172,21 @@ impl Settings {
             Some((Value::Text(text), _)) => text.clone(),
             Some((Value::Count(count), _)) => count.to_string(),
             Some((Value::List(list), _)) => list.join(","),
+            Some((Value::Flag(flag), _)) => flag.to_string(),
+            Some((Value::Secret(_), _)) => HIDDEN.to_owned(),
             None => String::new(),
         }
+    }
+
+    pub fn secret(&self, name: &str) -> Option<String> {
+        match self.values.get(name) {
+            Some((Value::Secret(Secret(text)), _)) => Some(text.clone()),
+            _ => None,
+        }
+    }
+
+    pub fn is_on(&self, name: &str) -> bool {
+        matches!(self.values.get(name), Some((Value::Flag(true), _)))
     }
 
     pub fn count(&self, name: &str) -> u64 {
@@ -181,6 +215,12 @@ impl fmt::Display for Origin {
     }
 }
 
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
+    }
+}
+
 impl Value {
     /// The value as in a file. Numbers get the largest unit in which they are whole.
     pub fn written(&self, form: Form) -> String {
@@ -198,6 +238,8 @@ impl fmt::Display for Value {
         match self {
             Self::Text(text) => write!(f, "{}", toml::Value::String(text.clone())),
             Self::Count(count) => write!(f, "{count}"),
+            Self::Flag(flag) => write!(f, "{flag}"),
+            Self::Secret(_) => write!(f, "\"{HIDDEN}\""),
             Self::List(list) => {
                 let list = list.iter().cloned().map(toml::Value::String).collect();
                 write!(f, "{}", toml::Value::Array(list))
@@ -236,6 +278,7 @@ fn from_toml(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
                 .map(Value::Count)
                 .map_err(|_| format!("wants a whole number, not {number}"))
         }
+        (Form::Flag, DeValue::Boolean(flag)) => Ok(Value::Flag(*flag)),
         (form, DeValue::String(text)) if form != Form::Count => from_text(key, text),
         (form, other) => Err(format!("wants {}, not {}", wanted(form), with_article(other.type_str()))),
     }
@@ -244,7 +287,8 @@ fn from_toml(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
 /// The expected form, for the error about a value of another type.
 fn wanted(form: Form) -> &'static str {
     match form {
-        Form::Text | Form::Address | Form::Path | Form::Choice(_) => "a text",
+        Form::Text | Form::Address | Form::Path | Form::Choice(_) | Form::Url | Form::Secret => "a text",
+        Form::Flag => "true or false",
         Form::Addresses => "a list of addresses",
         Form::Count => "a whole number",
         Form::Bytes => BYTES_WANTED,
@@ -282,6 +326,18 @@ fn from_text(key: &Key, text: &str) -> Result<Value, String> {
         Form::Duration => {
             parse_duration(text).map(Value::Count).ok_or_else(|| format!("wants {DURATION_WANTED}, not \"{text}\""))
         }
+        Form::Flag => text.parse().map(Value::Flag).map_err(|_| format!("wants true or false, not \"{text}\"")),
+        // The error must not repeat the text, and `config show` must not get to it.
+        Form::Url if text.contains(['@', '?']) && !text.starts_with("file:///") => {
+            Err("wants a URL without credentials or parameters".to_owned())
+        }
+        Form::Url => Ok(Value::Text(text.to_owned())),
+        Form::Secret if text.is_empty() => Ok(Value::Text(String::new())),
+        Form::Secret if text == HIDDEN => Err("wants the secret, which `meridian config show` leaves out".to_owned()),
+        Form::Secret if !text.chars().all(|letter| letter.is_ascii_graphic()) => {
+            Err("wants only visible ASCII characters".to_owned())
+        }
+        Form::Secret => Ok(Value::Secret(Secret(text.to_owned()))),
         Form::Choice(choices) if choices.contains(&text) => Ok(Value::Text(text.to_owned())),
         Form::Choice(choices) => Err(format!("wants one of {}, not \"{text}\"", choices.join(", "))),
     }

@@ -1,14 +1,16 @@
 //! A node's configuration.
 //!
 //! `keys` is the list of keys. `layers` puts flags over environment over file over defaults, and notes the origin of
-//! each value. `memory` fits the budgets to the node's limit. `typed` checks the result and turns it into a [`Config`].
-//! A key that is not in the list is an error in every layer.
+//! each value. `memory` fits the budgets to the node's limit. `stores` reads where backups are. `typed` checks the
+//! result and turns it into a [`Config`]. A key that is not in the list is an error in every layer.
 
 mod keys;
 mod layers;
 mod memory;
+mod stores;
 mod typed;
 
 pub use layers::{Settings, Sources, check_address};
 pub use memory::Budgets;
+pub use stores::locations;
 pub use typed::{Config, LogFormat, Role};

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_datanode::ReplicationOptions;
+use meridian_store::Locations;
 
-use super::layers::{Origin, Settings};
+use super::layers::Settings;
 use super::memory::MemoryKeys;
+use super::stores::locations;
 use crate::failure::Failure;
 
 /// The configuration of a process.
@@ -51,6 +53,7 @@ pub struct Config {
     pub wal_file_bytes: usize,
     pub hung_after: Duration,
     pub replication: ReplicationOptions,
+    pub locations: Locations,
     pub log_format: LogFormat,
     pub log_filter: String,
 }
@@ -128,6 +131,7 @@ impl Config {
                 scrub_rate: settings.count("data.scrub_rate"),
                 scrub_pause: Duration::from_millis(settings.count("data.scrub_pause")),
             },
+            locations: locations(settings)?,
             log_format: if settings.text("log.format") == "json" { LogFormat::Json } else { LogFormat::Pretty },
             log_filter: settings.text("log.filter"),
         };
@@ -136,10 +140,7 @@ impl Config {
     }
 
     fn validate(&self, settings: &Settings) -> Result<(), Failure> {
-        let wrong = |key: &str, reason: &str| match settings.origin(key) {
-            Origin::Default => Err(Failure::usage(format!("`{key}` {reason}"))),
-            origin => Err(Failure::usage(format!("{origin}: `{key}` {reason}"))),
-        };
+        let wrong = |key: &str, reason: &str| Err(settings.refuse(key, reason));
         for (key, name) in [("node.name", &self.name), ("node.zone", &self.zone)] {
             if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
                 return wrong(key, &format!("must have at most {NAME_BYTES_MAX} bytes, and no control characters"));

@@ -11,8 +11,10 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, ve
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::{Host, SslMode};
-use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+use tokio_postgres::error::DbError;
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::failure::Failure;
@@ -60,19 +62,50 @@ impl Server {
         Ok(Self { config, tls: MakeRustlsConnect::new(tls_config(&tls, verifies)?) })
     }
 
+    /// Sets the name under which the server lists the sessions.
+    pub fn named(mut self, application: &str) -> Self {
+        self.config.application_name(application);
+        self
+    }
+
     pub async fn connect(&self) -> Result<Client, tokio_postgres::Error> {
+        self.connect_with(drop).await
+    }
+
+    /// `hear` gets the notices of a statement before its caller gets the result.
+    pub async fn connect_with(&self, hear: impl Fn(DbError) + Send + 'static) -> Result<Client, tokio_postgres::Error> {
         // The tasks end with their clients. An error of a connection also reaches its client's calls.
         let client = if let [Host::Unix(_), ..] = self.config.get_hosts() {
             let (client, connection) = self.config.connect(NoTls).await?;
-            tokio::spawn(connection);
+            tokio::spawn(drive(connection, hear));
             client
         } else {
             let (client, connection) = self.config.connect(self.tls.clone()).await?;
-            tokio::spawn(connection);
+            tokio::spawn(drive(connection, hear));
             client
         };
         client.batch_execute(SETTINGS).await?;
         Ok(client)
+    }
+
+    /// Asks the server to cancel the statement that a client runs.
+    pub async fn cancel(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
+        match self.config.get_hosts() {
+            [Host::Unix(_), ..] => client.cancel_token().cancel_query(NoTls).await,
+            _ => client.cancel_token().cancel_query(self.tls.clone()).await,
+        }
+    }
+}
+
+async fn drive<S, T>(mut connection: Connection<S, T>, hear: impl Fn(DbError))
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+        if let AsyncMessage::Notice(notice) = message {
+            hear(notice);
+        }
     }
 }
 

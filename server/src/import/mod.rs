@@ -3,7 +3,7 @@
 //!
 //! Modules in order; each uses only those before it.
 
-mod connection;
+pub mod connection;
 mod plan;
 mod ledger;
 mod schema;

@@ -93,7 +93,7 @@ impl Access {
             temporary_files,
             temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
         };
-        let context = GatewayContext::new(cluster, transactions, self.node, &resources)
+        let context = GatewayContext::new(cluster, transactions, self.node, &resources, config.locations.clone())
             .map_err(|error| Failure::failed(format!("could not start the gateway: {error}")))?;
         services.add(gateway::sessions::service(&context));
         let listener = waiting_room.close().await;

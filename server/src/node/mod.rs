@@ -214,6 +214,7 @@ impl Node {
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
             self.services.add(data.replication_service());
+            self.services.add(data.images_service(self.config.locations.clone()));
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
             self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);
@@ -221,6 +222,7 @@ impl Node {
         }
         if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
+            self.sources.set_catalog(cluster.clone());
             let resources = (self.budgets, self.folder.temporary_files()?);
             access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);

@@ -200,6 +200,7 @@ async fn a_node_that_was_given_up_is_refused_and_keeps_its_files() {
     sql.run(&TABLE.replace(" m ", " single ").replace("'m'", "'single'")).await;
     sql.run(&TABLE.replace("INSERT", &format!("{TWO_COPIES}; COMMIT; INSERT"))).await;
     let mut founder = lose_access_nodes(&mut cluster);
+    assert_refused(&recover(&founder, &cluster.data[0], &["--yes", "--without", "dn2"]), "still runs");
     cluster.data[1].kill();
     let misspelt = recover(&founder, &cluster.data[0], &["--yes", "--without", "dn2,dn7"]);
     assert_refused(&misspelt, "there is no data node \"dn7\"");

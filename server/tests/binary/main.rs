@@ -1,9 +1,12 @@
 //! Tests through the real binary: processes, sockets and files as a user has them. One test binary, so that it is
 //! linked once; each test starts its own nodes on ports and folders of its own.
 
+mod as_of;
 mod cluster_recovery;
 mod abandoned;
 mod admin;
+mod backup_commands;
+mod backups;
 mod certificates;
 mod changes;
 mod cli;

@@ -76,8 +76,16 @@ impl Meta for Member {
         Err(elsewhere())
     }
 
+    async fn past(&self, _: Request<wire::PastRequest>) -> Answered<wire::PastResponse> {
+        Err(elsewhere())
+    }
+
     async fn watch(&self, _: Request<wire::WatchRequest>) -> Answered<Self::WatchStream> {
         Err(elsewhere())
+    }
+
+    async fn cut(&self, _: Request<wire::CutRequest>) -> Result<Response<wire::CutResponse>, Status> {
+        Err(Status::unimplemented("cut"))
     }
 
     async fn lineage(&self, _: Request<wire::LineageRequest>) -> Answered<wire::LineageResponse> {

@@ -62,7 +62,7 @@ impl SegmentV2 {
         self.run.is_none() && self.least_commit() == Some(0)
     }
 
-    fn least_commit(&self) -> Option<u64> {
+    pub(super) fn least_commit(&self) -> Option<u64> {
         self.run.as_ref().map_or(self.commits.map(|(min, _)| min), |run| run.commit)
     }
 }

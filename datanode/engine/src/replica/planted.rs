@@ -27,6 +27,14 @@ pub enum Bug {
     CommitsErased,
     /// R31: a purge erases the commit timestamps that only its own deletions need, while these are still listed.
     CommitsErasedDuringPurge,
+    /// R35: a chunk keeps its image although it has a stage, which its holder may have committed.
+    ImageKeptDespiteStage,
+    /// R35: a chunk keeps its image although a commit has changed it.
+    ImageKeptDespiteCommit,
+    /// R37: the runs of a restored chunk keep their transactions.
+    TransactionsRestored,
+    /// R37: a restore keeps the rows above the cut that share a segment with earlier ones.
+    LaterRowsRestored,
 }
 
 /// Plants a bug in all replicas of this thread.

@@ -24,6 +24,7 @@ mod piece_writer;
 mod reader;
 
 mod piece_reader;
+mod relabel;
 mod statistics;
 mod writer;
 
@@ -38,6 +39,7 @@ pub use footer::SegmentSummary;
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
 pub use pieces::{PieceColumn, Pieces};
 pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentReader};
+pub use relabel::{Label, Relabel};
 pub use statistics::ZoneStatistics;
 pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, write};
 

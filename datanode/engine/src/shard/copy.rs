@@ -152,16 +152,21 @@ impl<D: Disk> Shard<D> {
             Ok(state) => state,
             Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
         };
-        inner.count_deletions(0, state.replica.state().deletion_bytes);
-        let chunk = Chunk::new(id, &inner.options, state, &inner.rewrites.due);
-        inner.removals.pins.borrow_mut().remove(&id);
-        inner.note_work(&chunk);
-        inner.chunks.borrow_mut().insert(id, chunk);
+        inner.admit(id, state);
         self.open_chunk(spec).await
     }
 }
 
 impl<D: Disk> Inner<D> {
+    /// Takes in a chunk whose folder is complete.
+    pub(super) fn admit(&self, id: ChunkId, state: ChunkState<D>) {
+        self.count_deletions(0, state.replica.state().deletion_bytes);
+        let chunk = Chunk::new(id, &self.options, state, &self.rewrites.due);
+        self.removals.pins.borrow_mut().remove(&id);
+        self.note_work(&chunk);
+        self.chunks.borrow_mut().insert(id, chunk);
+    }
+
     async fn fill_folder(
         &self,
         id: ChunkId,
@@ -226,12 +231,12 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Repeats the record of an arrival in the newest log file, so that a long copy does not pin the shard's log.
-    async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Refusal> {
+    pub(super) async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Refusal> {
         let is_old = self.removals.pins.borrow().get(&id).is_some_and(|file| *file < self.wal.end().file);
         if is_old { self.log_local(id, epoch, Local::Receiving).await } else { self.check_alive() }
     }
 
-    fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Refusal> {
+    pub(super) fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Refusal> {
         result.map_err(|error| self.fail_if_unsynced(error.into()).into())
     }
 }

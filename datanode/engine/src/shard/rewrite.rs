@@ -60,6 +60,8 @@ pub enum RowEdit {
     Purge(Rc<[Rc<Deletion>]>),
     /// Rows of the only input get their erased commit timestamps back.
     Restamp(Rc<Restamped>),
+    /// These rows of the only input are left out. They are sorted, by row group.
+    LeaveOut(BTreeMap<usize, Vec<u32>>),
 }
 
 /// Change that a rewrite makes to the chunk's compression settings.
@@ -91,13 +93,18 @@ impl<D: Disk> Inner<D> {
         rewrite: &Rewrite<D>,
         compression: CompressionChange,
     ) -> Result<Vec<SegmentV2>, EngineError> {
-        let fresh = match self.write_rewritten(rewrite, false).await {
-            // An older release sorted the rows in another way.
-            Err(EngineError::OutOfOrder { .. }) => self.write_rewritten(rewrite, true).await?,
-            written => written?,
-        };
+        let fresh = self.write_fresh(rewrite).await?;
         self.switch_rewritten(rewrite, &fresh, compression).await?;
         Ok(fresh)
+    }
+
+    /// Writes the new segments, which no manifest names yet.
+    pub async fn write_fresh(&self, rewrite: &Rewrite<D>) -> Result<Vec<SegmentV2>, EngineError> {
+        match self.write_rewritten(rewrite, false).await {
+            // An older release sorted the rows in another way.
+            Err(EngineError::OutOfOrder { .. }) => self.write_rewritten(rewrite, true).await,
+            written => written,
+        }
     }
 
     async fn write_rewritten(&self, rewrite: &Rewrite<D>, sort_all: bool) -> Result<Vec<SegmentV2>, EngineError> {
@@ -248,7 +255,9 @@ impl<'a, D: Disk> Work<'a, D> {
         for input in &rewrite.inputs {
             let inner = self.inner;
             let reader = input.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
-            let gone = if input.run.is_some() || !rewrite.purged().is_empty() {
+            let gone = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
+                rows.clone()
+            } else if input.run.is_some() || !rewrite.purged().is_empty() {
                 let deletions = self.chunk.state.borrow().chunk_deletions();
                 input.find_hits(&reader, &deletions).await?;
                 input.hits.to_leave_out(input.run.map(|(transaction, _)| transaction), rewrite.purged())

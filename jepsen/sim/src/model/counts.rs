@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::Ts;
+use meridian_proto::{ChunkId, Ts};
 
 use super::table::{Definition, Row};
 
 /// The rows that one statement removed and added.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Change {
+    pub chunk: ChunkId,
     pub removed: Vec<Row>,
     pub added: Vec<Row>,
 }
 
 /// The answer to one read.
 pub struct Read {
+    pub chunk: ChunkId,
     pub snapshot: Ts,
     pub definition: Definition,
     /// The earlier statements of the reader's own transaction.
@@ -39,13 +41,22 @@ impl Model {
         self.commits.extend(changes.into_iter().map(|change| (commit, change)));
     }
 
+    /// The model of a cluster that is restored at `cut`, where the chunks have other ids.
+    pub fn restored(&self, cut: Ts, new_id: impl Fn(ChunkId) -> ChunkId) -> Self {
+        let seen = self.commits.iter().filter(|(commit, _)| *commit <= cut);
+        let moved = seen.map(|(commit, change)| (*commit, Change { chunk: new_id(change.chunk), ..change.clone() }));
+        Self { commits: moved.collect(), reads: Vec::new() }
+    }
+
     pub fn note(&mut self, read: Read) {
         self.reads.push(read);
     }
 
     /// Judges the reads since the last call. No transaction may be in doubt.
     pub fn check(&mut self) -> Result<(), String> {
-        std::mem::take(&mut self.reads).iter().try_for_each(|read| self.check_read(read))
+        std::mem::take(&mut self.reads)
+            .iter()
+            .try_for_each(|read| self.check_read(read).map_err(|what| format!("chunk {}: {what}", read.chunk)))
     }
 
     fn check_read(&self, read: &Read) -> Result<(), String> {
@@ -54,7 +65,7 @@ impl Model {
         let mut count = |rows: &[Row], by: i64| {
             rows.iter().for_each(|row| *missing.entry(row.under(read.definition)).or_default() += by);
         };
-        for change in seen.chain(&read.own) {
+        for change in seen.chain(&read.own).filter(|change| change.chunk == read.chunk) {
             count(&change.added, 1);
             count(&change.removed, -1);
         }

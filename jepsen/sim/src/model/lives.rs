@@ -1,8 +1,8 @@
 //! The lives of a model run. Each one is an epoch: both shards start, clients and maintenance work, and both shards end
 //! without warning. The world is the shards' network and catalog.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all, pending, select_all, try_join_all};
@@ -11,14 +11,13 @@ use meridian_engine::pace::executor;
 use meridian_engine::replica::Outgoing;
 use meridian_engine::{CompactionLimits, CompressionOrder, CopyPart, OrderBy, Shard, ShardOptions, SimulatedDisk};
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{Epoch, NodeId, Refusal};
+use meridian_proto::{ChunkId, Epoch, NodeId, Refusal};
 
 use super::table::Definition;
-use super::world::{Activity, CHUNK, Counts, ELSEWHERE, HISTORY_MIN, NODES, Replica, World, refused};
+use super::world::{Activity, HISTORY_MIN, NODES, Replica, World, refused};
 use crate::engine::options;
 
-const LIVES: u64 = 4;
-const WRITERS: usize = 3;
+const WRITERS: u64 = 3;
 const TRANSACTIONS: usize = 6;
 /// Longest life in simulated time. A longer one means that somebody waits for nothing.
 const LIFE_MAX: Duration = Duration::from_secs(3600);
@@ -32,31 +31,35 @@ struct Life<'a> {
     world: &'a World,
     disks: &'a [SimulatedDisk; 2],
     shards: [Replica; 2],
-    is_copy_wanted: Cell<bool>,
-    /// Whether the primary has proposed its follower for the in-sync set (R7).
-    is_joined: Cell<bool>,
+    copies_wanted: RefCell<BTreeSet<ChunkId>>,
+    /// The chunks whose primary has proposed its follower for the in-sync set (R7).
+    joined: RefCell<BTreeSet<ChunkId>>,
 }
 
 impl World {
-    pub async fn run(self: Rc<Self>) -> Result<Counts, String> {
-        let mut disks = NODES.map(|_| SimulatedDisk::new(self.random(u64::MAX)));
-        for life in 0..=LIVES {
-            let is_last = life == LIVES;
+    pub fn new_disks(&self) -> [SimulatedDisk; 2] {
+        NODES.map(|_| SimulatedDisk::new(self.random(u64::MAX)))
+    }
+
+    /// Runs this number of lives with clients, and checks each replica at the end.
+    pub async fn run(&self, mut disks: [SimulatedDisk; 2], lives: u64) -> Result<(), String> {
+        for life in 0..=lives {
+            let (is_first, is_last) = (self.epoch() == Epoch(0), life == lives);
             self.appoint(life > 0 && !is_last && self.one_in(3));
-            let running = Life::start(&self, &disks).await?;
-            let lived = if is_last { running.heal().await } else { running.live(life == 0).await };
+            let running = Life::start(self, &disks).await?;
+            let lived = if is_last { running.heal().await } else { running.live(is_first).await };
             lived.map_err(|what| format!("life {life}: {what}"))?;
-            if running.is_joined.get() {
+            if running.is_joined() {
                 self.replicas.borrow_mut().in_sync = NODES.into();
             }
             drop(running);
             disks = disks.each_ref().map(SimulatedDisk::crash);
         }
-        let last = Life::start(&self, &disks).await?;
+        let last = Life::start(self, &disks).await?;
         for node in NODES {
             last.check_alone(node).await.map_err(|what| format!("node {node} alone: {what}"))?;
         }
-        Ok(self.counts.take())
+        Ok(())
     }
 
     /// Begins an epoch with any in-sync replica as the primary. The other one may fall out of sync.
@@ -67,12 +70,19 @@ impl World {
         if shrinks {
             set.in_sync = vec![set.primary];
         }
+        set.wanted = NODES.into();
         set.followers = NODES.into_iter().filter(|node| !shrinks && !set.in_sync.contains(node)).collect();
+    }
+
+    pub async fn open_shard(&self, disk: &SimulatedDisk, node: NodeId) -> Result<Replica, String> {
+        let opened = Shard::open_on(disk.clone(), self.options(node)).await;
+        opened.map(|(shard, _)| shard).map_err(|error| format!("a shard does not open: {error}"))
     }
 
     fn options(&self, node: NodeId) -> ShardOptions {
         let small_count = 2 + self.random(4) as usize;
         ShardOptions {
+            cluster: self.cluster,
             node,
             history: HISTORY_MIN + Duration::from_millis(self.random(3000)),
             flush_age: Duration::from_millis(200 + self.random(8000)),
@@ -86,12 +96,8 @@ impl World {
 
 impl<'a> Life<'a> {
     async fn start(world: &'a World, disks: &'a [SimulatedDisk; 2]) -> Result<Self, String> {
-        let open = async |at: usize| {
-            let opened = Shard::open_on(disks[at].clone(), world.options(NODES[at])).await;
-            opened.map(|(shard, _)| shard).map_err(|error| format!("a shard does not open: {error}"))
-        };
-        let shards = [open(0).await?, open(1).await?];
-        Ok(Self { world, disks, shards, is_copy_wanted: Cell::new(false), is_joined: Cell::new(false) })
+        let shards = [world.open_shard(&disks[0], NODES[0]).await?, world.open_shard(&disks[1], NODES[1]).await?];
+        Ok(Self { world, disks, shards, copies_wanted: RefCell::default(), joined: RefCell::default() })
     }
 
     /// Works until the writers have finished, or the power fails.
@@ -99,16 +105,8 @@ impl<'a> Life<'a> {
         let world = self.world;
         let work = async {
             self.take_office(is_first).await?;
-            for disk in self.disks {
-                disk.slow_down([0, 2, 10][world.random(3) as usize]);
-            }
-            if !world.one_in(4) {
-                self.disks[world.random(2) as usize].cut_power(1 + world.random(900));
-            }
-            let writers = try_join_all((0..WRITERS).map(|_| self.write())).map(|written| written.map(drop));
-            let readers = [self.read().boxed_local(), self.read().boxed_local()];
-            let maintenance = self.shards.iter().map(|shard| self.keep_up(shard).boxed_local());
-            select_all(maintenance.chain(readers).chain([writers.boxed_local(), self.alter().boxed_local()])).await.0
+            // A backup of the last life goes on while its transactions are still in doubt.
+            select_all([world.back_up(self.primary()).boxed_local(), self.serve().boxed_local()]).await.0
         };
         let cuts = self
             .disks
@@ -117,11 +115,30 @@ impl<'a> Life<'a> {
         self.connected(cuts.chain([work.boxed_local()]).collect()).await
     }
 
+    async fn serve(&self) -> Result<(), String> {
+        let world = self.world;
+        self.end_transactions().await?;
+        for disk in self.disks {
+            disk.slow_down([0, 2, 10][world.random(3) as usize]);
+        }
+        if !world.one_in(4) {
+            self.disks[world.random(2) as usize].cut_power(1 + world.random(900));
+        }
+        // Every new snapshot lifts later commits above a backup's cut, which would hide the backup's mistakes.
+        let (writers, readers) = if world.backups.is_some() { (1 + world.random(2), 0) } else { (WRITERS, 2) };
+        let busy = if world.one_in(4) { &world.chunks[..1] } else { &world.chunks };
+        let writers = try_join_all((0..writers).map(|_| self.write(busy))).map(|written| written.map(drop));
+        let readers = (0..readers).map(|_| self.read().boxed_local());
+        let maintenance = self.shards.iter().map(|shard| self.keep_up(shard).boxed_local());
+        select_all(maintenance.chain(readers).chain([writers.boxed_local(), self.alter().boxed_local()])).await.0
+    }
+
     /// Ends all transactions, and waits until both replicas are in sync.
     async fn heal(&self) -> Result<(), String> {
         let work = async {
             self.take_office(false).await?;
-            while !self.world.replicas.borrow().followers.is_empty() && !self.is_joined.get() {
+            self.end_transactions().await?;
+            while !self.world.replicas.borrow().followers.is_empty() && !self.is_joined() {
                 executor::sleep(LOOK_EVERY).await;
             }
             Ok(())
@@ -133,10 +150,12 @@ impl<'a> Life<'a> {
     async fn check_alone(&self, node: NodeId) -> Result<(), String> {
         let (world, shard) = (self.world, self.shard(node));
         world.replicas.replace(ReplicaSet::alone(node, Epoch(world.epoch().0 + 1)));
-        shard.open_chunk(world.spec()).await.map_err(refused)?;
-        world.read(shard, world.snapshot(), None).await?;
-        shard.purge(CHUNK).await.map_err(refused)?;
-        world.read(shard, world.snapshot(), None).await?.ok_or("a new snapshot has ended")?;
+        for chunk in world.chunks.iter().copied() {
+            shard.open_chunk(world.spec(chunk)).await.map_err(refused)?;
+            world.read(shard, chunk, world.snapshot(), None).await?;
+            shard.purge(chunk).await.map_err(refused)?;
+            world.read(shard, chunk, world.snapshot(), None).await?.ok_or("a new snapshot has ended")?;
+        }
         world.model.borrow_mut().check()
     }
 
@@ -157,8 +176,10 @@ impl<'a> Life<'a> {
             for (chunk, outgoing) in self.shard(from).outgoing().await {
                 match outgoing {
                     Outgoing::Message { to, message } => self.shard(to).deliver(chunk, from, message),
-                    Outgoing::Copy { .. } => self.is_copy_wanted.set(true),
-                    Outgoing::Proposal(proposal) if proposal.in_sync.len() == NODES.len() => self.is_joined.set(true),
+                    Outgoing::Copy { .. } => drop(self.copies_wanted.borrow_mut().insert(chunk)),
+                    Outgoing::Proposal(proposal) if proposal.in_sync.len() == NODES.len() => {
+                        self.joined.borrow_mut().insert(chunk);
+                    }
                     Outgoing::Proposal(_) => {}
                     Outgoing::Outdated => return Err(format!("node {from} lacks acknowledged records")),
                 }
@@ -170,57 +191,59 @@ impl<'a> Life<'a> {
         let Some(follower) = self.world.replicas.borrow().followers.first().copied() else { return pending().await };
         loop {
             executor::sleep(LOOK_EVERY).await;
-            if !self.is_copy_wanted.take() {
-                continue;
-            }
-            let mut copy = self.primary().copy_chunk(CHUNK, self.world.epoch()).await.map_err(refused)?;
+            let Some(chunk) = self.copies_wanted.borrow_mut().pop_first() else { continue };
+            let mut copy = self.primary().copy_chunk(chunk, self.world.epoch()).await.map_err(refused)?;
             let mut parts = Vec::new();
             while !matches!(parts.last(), Some(CopyPart::Manifest(_))) {
                 self.world.dawdle().await;
                 parts.push(copy.next_part().await.map_err(refused)?);
             }
-            match self.shard(follower).receive_chunk(self.world.spec(), copy.upto(), stream::iter(parts)).await {
+            match self.shard(follower).receive_chunk(self.world.spec(chunk), copy.upto(), stream::iter(parts)).await {
                 Ok(()) => self.world.count(Activity::Copy),
                 // The follower has caught up meanwhile.
                 Err(Refusal::Conflict(_)) => {}
                 Err(refusal) => return Err(refused(refusal)),
             }
-            self.is_copy_wanted.set(false);
+            self.copies_wanted.borrow_mut().remove(&chunk);
         }
     }
 
-    /// Opens the replicas in the new epoch, ends the transactions of the last life, and judges its reads.
+    /// Opens the replicas in the new epoch.
     async fn take_office(&self, is_first: bool) -> Result<(), String> {
         let (world, set) = (self.world, self.world.replicas.borrow().clone());
         for node in set.peers().chain([set.primary]) {
-            let (shard, spec) = (self.shard(node), world.spec());
-            let opened = if is_first { shard.create_chunk(spec).await } else { shard.open_chunk(spec).await };
-            // A follower that lost its power during a copy has no replica.
-            if !set.followers.contains(&node) {
-                opened.map_err(refused)?;
+            for chunk in &world.chunks {
+                let (shard, spec) = (self.shard(node), world.spec(*chunk));
+                let opened = if is_first { shard.create_chunk(spec).await } else { shard.open_chunk(spec).await };
+                // A follower that lost its power during a copy has no replica.
+                if !set.followers.contains(&node) {
+                    opened.map_err(refused)?;
+                }
             }
         }
         world.is_claimed.set(false);
-        let open: Vec<_> = world.open.borrow().iter().map(|(id, open)| (*id, open.holder)).collect();
-        for (id, holder) in open {
-            let commit = if holder == ELSEWHERE {
-                let commit = *world.decided_elsewhere.borrow_mut().entry(id).or_default();
-                world.resolve(self.primary(), id, commit).await.map(|()| commit)
-            } else {
-                world.decide(self.primary(), id, None).await
-            };
-            world.end(id, commit.map_err(refused)?);
+        Ok(())
+    }
+
+    /// Ends the transactions of the last life, and judges its reads.
+    async fn end_transactions(&self) -> Result<(), String> {
+        let world = self.world;
+        let open: Vec<_> = world.open.borrow().keys().copied().collect();
+        for id in open {
+            world.finish(self.primary(), id, None).await.map_err(refused)?;
         }
-        world.read(self.primary(), world.snapshot(), None).await?;
+        for chunk in &world.chunks {
+            world.read(self.primary(), *chunk, world.snapshot(), None).await?;
+        }
         world.model.borrow_mut().check()
     }
 
-    async fn write(&self) -> Result<(), String> {
+    async fn write(&self, chunks: &[ChunkId]) -> Result<(), String> {
         for _ in 0..TRANSACTIONS {
             while self.world.is_claimed.get() {
                 executor::sleep(LOOK_EVERY).await;
             }
-            self.world.transact(self.primary()).await?;
+            self.world.transact(self.primary(), chunks).await?;
         }
         Ok(())
     }
@@ -232,7 +255,7 @@ impl<'a> Life<'a> {
             if !self.world.one_in(3) {
                 snapshot = self.world.snapshot();
             }
-            self.world.read(self.primary(), snapshot, None).await?;
+            self.world.read(self.primary(), self.world.pick(&self.world.chunks), snapshot, None).await?;
             self.world.dawdle().await;
             executor::sleep(Duration::from_millis(self.world.random(40))).await;
         }
@@ -243,16 +266,17 @@ impl<'a> Life<'a> {
         let (world, is_primary) = (self.world, std::ptr::eq(shard, self.primary()));
         loop {
             executor::sleep(Duration::from_millis(world.random(1500))).await;
+            let chunk = world.pick(&world.chunks);
             let done = match world.random(8) {
                 0..=2 => shard.flush().await.map_err(Refusal::from),
                 3 => shard.compact().await.map(drop).map_err(Refusal::from),
-                4 if world.forces_purges => shard.purge(CHUNK).await,
+                4 if world.forces_purges => shard.purge(chunk).await,
                 5 if is_primary => {
                     let by_value = OrderBy { column: 2, descending: world.one_in(2), nulls_first: false };
                     let order = CompressionOrder { segment_by: vec![1], order_by: vec![by_value] };
-                    shard.compress(CHUNK, world.epoch(), order).await.map(|_| world.count(Activity::Compression))
+                    shard.compress(chunk, world.epoch(), order).await.map(|_| world.count(Activity::Compression))
                 }
-                6 if is_primary => shard.decompress(CHUNK, world.epoch()).await.map(drop),
+                6 if is_primary => shard.decompress(chunk, world.epoch()).await.map(drop),
                 _ => Ok(()),
             };
             // A follower's replica may be absent, or give way to a copy.
@@ -262,7 +286,7 @@ impl<'a> Life<'a> {
         }
     }
 
-    /// Replaces the last column now and then, once the writers that are under way have finished (R18).
+    /// Replaces or adds a column now and then, once the writers that are under way have finished (R18).
     async fn alter(&self) -> Result<(), String> {
         let world = self.world;
         if !world.forces_purges {
@@ -274,11 +298,20 @@ impl<'a> Life<'a> {
             while !world.open.borrow().is_empty() {
                 executor::sleep(LOOK_EVERY).await;
             }
-            world.definition.set(Definition(world.definition.get().0 + 1));
-            self.primary().open_chunk(world.spec()).await.map_err(refused)?;
+            let (old, adds) = (world.definition.get(), world.one_in(3));
+            world
+                .definition
+                .set(Definition { extra: old.extra + u16::from(!adds), added: old.added + u16::from(adds) });
+            for chunk in &world.chunks {
+                self.primary().open_chunk(world.spec(*chunk)).await.map_err(refused)?;
+            }
             world.is_claimed.set(false);
-            world.count(Activity::DroppedColumn);
+            world.count(if adds { Activity::AddedColumn } else { Activity::DroppedColumn });
         }
+    }
+
+    fn is_joined(&self) -> bool {
+        self.joined.borrow().len() == self.world.chunks.len()
     }
 
     fn primary(&self) -> &Replica {

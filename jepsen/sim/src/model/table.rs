@@ -1,4 +1,4 @@
-//! The table of the model test. Its last column is dropped and replaced now and then.
+//! The table of the model test. Its fourth column is dropped and replaced now and then, and empty columns are added.
 
 use std::sync::Arc;
 
@@ -12,23 +12,30 @@ use meridian_proto::{ColumnId, SchemaVersion, SqlType};
 const TIME: ColumnId = ColumnId(1);
 const DEVICE: ColumnId = ColumnId(2);
 
-/// Number of the table's definition, from 1. Each one has another last column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Definition(pub u16);
+/// Id of the first added column, above those of all fourth columns.
+const ADDED_FIRST: u16 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Definition {
+    /// Number of the fourth column, from 1.
+    pub extra: u16,
+    /// Number of the columns after the fourth, which hold only NULL.
+    pub added: u16,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
     pub time: i64,
     pub device: u8,
     pub value: i64,
-    /// The last column, with the definition that has it.
-    pub extra: Option<(Definition, i64)>,
+    /// The number and the value of the fourth column.
+    pub extra: Option<(u16, i64)>,
 }
 
 impl Row {
     /// The row as a reader of this definition sees it.
     pub fn under(self, definition: Definition) -> Self {
-        Self { extra: self.extra.filter(|(of, _)| *of == definition), ..self }
+        Self { extra: self.extra.filter(|(of, _)| *of == definition.extra), ..self }
     }
 }
 
@@ -36,32 +43,38 @@ impl Definition {
     pub fn schema(self) -> TableSchema {
         let column =
             |id, name: String, sql_type| Column { id, name, sql_type, not_null: false, default: None, modifier: None };
-        let columns = vec![
+        let mut columns = vec![
             column(TIME, "time".to_owned(), SqlType::Int8),
             column(DEVICE, "device".to_owned(), SqlType::Text),
             column(ColumnId(3), "value".to_owned(), SqlType::Int8),
-            column(self.extra(), self.0.to_string(), SqlType::Int8),
+            column(self.extra_id(), self.extra.to_string(), SqlType::Int8),
         ];
-        TableSchema { version: SchemaVersion(self.0.into()), columns }
+        let added = ADDED_FIRST..ADDED_FIRST + self.added;
+        columns.extend(added.map(|id| column(ColumnId(id), id.to_string(), SqlType::Int8)));
+        TableSchema { version: SchemaVersion((self.extra + self.added).into()), columns }
     }
 
     /// Every other definition sorts by the column that the next one drops.
     pub fn sort(self) -> SortKey {
-        SortKey { segment_by: vec![if self.0.is_multiple_of(2) { self.extra() } else { DEVICE }], time: Some(TIME) }
+        SortKey {
+            segment_by: vec![if self.extra.is_multiple_of(2) { self.extra_id() } else { DEVICE }],
+            time: Some(TIME),
+        }
     }
 
-    /// The definition whose last column has this name.
+    /// A definition whose fourth column has this name.
     pub fn named(name: &str) -> Self {
-        Self(name.parse().expect("the last column is named by its definition"))
+        Self { extra: name.parse().expect("the fourth column is named by its number"), added: 0 }
     }
 
     pub fn batch(self, rows: &[Row]) -> RecordBatch {
-        let columns: Vec<ArrayRef> = vec![
+        let mut columns: Vec<ArrayRef> = vec![
             Arc::new(rows.iter().map(|row| row.time).collect::<Int64Array>()),
             Arc::new(rows.iter().map(|row| Some(row.device.to_string())).collect::<StringArray>()),
             Arc::new(rows.iter().map(|row| row.value).collect::<Int64Array>()),
             Arc::new(rows.iter().map(|row| row.extra.map(|(_, extra)| extra)).collect::<Int64Array>()),
         ];
+        columns.extend((0..self.added).map(|_| Arc::new(Int64Array::new_null(rows.len())) as ArrayRef));
         RecordBatch::try_new(self.schema().arrow(), columns).expect("the columns are those of the schema")
     }
 
@@ -71,7 +84,7 @@ impl Definition {
             time: numbers(0).value(at),
             device: batch.column(1).as_string::<i32>().value(at).parse().expect("a device is a number"),
             value: numbers(2).value(at),
-            extra: extra.map(|extra| (self, extra)),
+            extra: extra.map(|extra| (self.extra, extra)),
         };
         numbers(3).iter().enumerate().map(row).collect()
     }
@@ -87,7 +100,7 @@ impl Definition {
         DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes) }
     }
 
-    fn extra(self) -> ColumnId {
-        ColumnId(3 + self.0)
+    fn extra_id(self) -> ColumnId {
+        ColumnId(3 + self.extra)
     }
 }

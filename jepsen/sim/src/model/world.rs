@@ -2,22 +2,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor;
 use meridian_engine::{ChunkSpec, Shard, SimulatedDisk};
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, TableId, TransactionId, Ts};
+use meridian_proto::{ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, Sequence, TableId, TransactionId, Ts};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::counts::{Change, Model};
+use super::images::{Backup, Backups};
 use super::table::Definition;
 
-pub const CHUNK: ChunkId = ChunkId(7);
-/// The holder of the transactions that the chunk does not decide itself. The world plays its part.
-pub const ELSEWHERE: ChunkId = ChunkId(8);
+/// The holder of the transactions that no real chunk decides. The world plays its part.
+pub const ELSEWHERE: ChunkId = ChunkId(1);
 pub const NODES: [NodeId; 2] = [NodeId(0), NodeId(1)];
 /// The shortest history of a replica. Each one has its own, so that they purge at different points of the log.
 pub const HISTORY_MIN: Duration = Duration::from_secs(1);
@@ -37,6 +36,21 @@ pub enum Activity {
     DroppedColumn,
     Copy,
     PowerCut,
+    AddedColumn,
+    CommitOverTwoChunks,
+    Backup,
+    /// A backup went on at its cut after the shards had ended.
+    ResumedBackup,
+    /// A purge or a dropped column made a backup take a new cut.
+    OvertakenCut,
+    /// A holder told a capture of a commit that the captured chunk had not logged.
+    CommitHeard,
+    KeptImage,
+    SharedFile,
+    Restore,
+    EarlierRestore,
+    InterruptedRestore,
+    RefusedImage,
 }
 
 pub type Counts = BTreeMap<Activity, u64>;
@@ -52,11 +66,22 @@ pub struct Snapshot {
 pub struct Open {
     pub holder: ChunkId,
     pub changes: Vec<Change>,
+    /// Number of the acknowledged pieces at each chunk that has any.
+    pub pieces: BTreeMap<ChunkId, u32>,
+    /// Whether all statements have run.
+    pub is_ending: bool,
 }
 
 pub struct World {
     random: RefCell<ChaCha8Rng>,
     oracle: Cell<u64>,
+    /// Sequence of the last transaction of the only producer.
+    pub sequence: Cell<u64>,
+    pub cluster: ClusterId,
+    pub chunks: Vec<ChunkId>,
+    /// `None` in a run without backups.
+    pub backups: Option<Backups>,
+    /// The replicas of every chunk.
     pub replicas: RefCell<ReplicaSet>,
     pub definition: Cell<Definition>,
     /// Whether the table is claimed for a change of its columns, which keeps new writers out (R18).
@@ -73,13 +98,17 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64) -> Rc<Self> {
+    pub fn new(seed: u64, backups: Option<Backups>) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let alone = ReplicaSet::alone(NODES[0], Epoch(0));
-        Rc::new(Self {
+        Self {
             oracle: Cell::new(10),
+            sequence: Cell::new(0),
+            cluster: ClusterId(9),
+            chunks: if backups.is_some() { vec![ChunkId(7), ChunkId(8)] } else { vec![ChunkId(7)] },
+            backups,
             replicas: RefCell::new(ReplicaSet { in_sync: NODES.into(), wanted: NODES.into(), ..alone }),
-            definition: Cell::new(Definition(1)),
+            definition: Cell::new(Definition { extra: 1, added: 0 }),
             is_claimed: Cell::new(false),
             forces_purges: random.random_bool(0.6),
             distinct: random.random_range(2..=4),
@@ -88,14 +117,33 @@ impl World {
             model: RefCell::default(),
             counts: RefCell::default(),
             random: RefCell::new(random),
-        })
+        }
+    }
+
+    /// A new cluster whose catalog and model are this one's at `cut`. Its chunks have one replica, and no rows yet.
+    pub fn successor(&self, backup: &Backup, cut: Ts) -> Self {
+        let new_id = |chunk: ChunkId| ChunkId(chunk.0 + 10);
+        let backups = self.backups.as_ref().map(|backups| Backups::new(backups.asks_with_zero));
+        Self {
+            oracle: self.oracle.clone(),
+            // The first transactions get the ids of those whose runs the images may still have.
+            sequence: Cell::new(backup.sequence.saturating_sub(1 + self.random(3))),
+            cluster: ClusterId(self.cluster.0 + 1),
+            chunks: self.chunks.iter().copied().map(new_id).collect(),
+            replicas: RefCell::new(ReplicaSet::alone(NODES[0], Epoch(1))),
+            definition: Cell::new(backup.definition),
+            distinct: self.distinct,
+            model: RefCell::new(self.model.borrow().restored(cut, new_id)),
+            ..Self::new(self.random(u64::MAX), backups)
+        }
     }
 
     /// The chunk as the catalog has it now.
-    pub fn spec(&self) -> ChunkSpec {
+    pub fn spec(&self, chunk: ChunkId) -> ChunkSpec {
         let (definition, replicas) = (self.definition.get(), self.replicas.borrow().clone());
         let (schema, sort) = (definition.schema(), definition.sort());
-        ChunkSpec { chunk: CHUNK, table: TableId(16_400), replicas, schema, sort, max_read: self.timestamp() }
+        let table = TableId(16_400 + self.cluster.0 as u32);
+        ChunkSpec { chunk, table, replicas, schema, sort, max_read: self.timestamp() }
     }
 
     pub fn epoch(&self) -> Epoch {
@@ -105,6 +153,11 @@ impl World {
     pub fn timestamp(&self) -> Ts {
         self.oracle.set(self.oracle.get() + 1);
         Ts(self.oracle.get())
+    }
+
+    pub fn new_transaction(&self) -> TransactionId {
+        self.sequence.set(self.sequence.get() + 1);
+        TransactionId { producer: ProducerId(1), sequence: Sequence(self.sequence.get()) }
     }
 
     pub fn snapshot(&self) -> Snapshot {
@@ -117,6 +170,9 @@ impl World {
         if let Some((open, commit)) = ended.zip(commit) {
             self.model.borrow_mut().commit(commit, open.changes);
             self.count(Activity::Commit);
+            if open.pieces.len() > 1 {
+                self.count(Activity::CommitOverTwoChunks);
+            }
         }
     }
 
@@ -126,6 +182,10 @@ impl World {
 
     pub fn random(&self, below: u64) -> u64 {
         self.random.borrow_mut().random_range(0..below)
+    }
+
+    pub fn pick<T: Copy>(&self, among: &[T]) -> T {
+        among[self.random(among.len() as u64) as usize]
     }
 
     pub fn one_in(&self, count: u64) -> bool {

@@ -25,7 +25,7 @@ fn timed([start_us, first_answer_us, commit_sent_us, end_us]: [u64; 4], text: &s
         }
     }
     let call = Call::Transact { steps, first_answer_us: Some(first_answer_us), commit_sent_us: Some(commit_sent_us) };
-    Operation { gateway: 0, start_us, end_us, call, outcome: Outcome::Acknowledged(rows) }
+    Operation { gateway: 0, start_us, end_us, call, outcome: Outcome::Acknowledged(rows), backup: None }
 }
 
 /// A transaction that overlaps none with another number.

@@ -171,6 +171,7 @@ impl StatementCatalog {
         }
         let Routine { name, .. } = &callee.routine;
         self.check_schema(name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
+        self.check_past_routine(callee.oid)?;
         let actor = Actor::find(&self.view, role).unwrap_or_else(|| Actor::nobody(role));
         let (held, _) = actor.privileges(&self.view.access(callee.oid), ObjectClass::Routine);
         if held.has(Privileges::EXECUTE) { Ok(()) } else { Err(denied(callee.routine.word(), &name.name)) }

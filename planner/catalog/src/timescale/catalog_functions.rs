@@ -6,6 +6,8 @@ mod actions;
 mod ages;
 mod arguments;
 mod data_nodes;
+mod backups;
+mod backup_policy;
 mod dimensions;
 mod policies;
 mod jobs;
@@ -37,6 +39,7 @@ use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 
+pub use self::backup_policy::is_backup_policy;
 pub use self::chunk_lists::time_bound;
 use self::policies::Policy;
 pub use self::policies::{call_of, refresh_of_job};
@@ -126,6 +129,14 @@ const FUNCTIONS: &[Function] = &[
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
     procedure("policy_retention", |call| policies::run_call(Policy::Retention, call).boxed()),
     procedure("policy_compression", |call| policies::run_call(Policy::Compression, call).boxed()),
+    procedure("backup_cluster", |call| backups::take(call).boxed()),
+    procedure("drop_backup", |call| backups::remove(call).boxed()),
+    procedure("restore_cluster", |call| backups::restore_cluster(call).boxed()),
+    procedure("restore_table", |call| backups::restore_table(call).boxed()),
+    function("create_distributed_restore_point", Returns::List, |call| backups::create_restore_point(call).boxed()),
+    function("add_backup_policy", Returns::Int4, |call| backup_policy::add(call).boxed()),
+    function("remove_backup_policy", Returns::Void, |call| backup_policy::remove(call).boxed()),
+    procedure("policy_backup", |call| backup_policy::run(call).boxed()),
 ];
 
 /// The function of that name for a statement; `None` for other names.

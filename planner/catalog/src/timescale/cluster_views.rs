@@ -13,6 +13,7 @@ use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use tokio::time::Instant;
 
+use super::backup_views::{backup_columns, backup_rows, progress_columns, progress_rows};
 use super::catalog_functions::{policy_columns, policy_rows};
 use super::chunk_rows::{data_nodes_of, node_name};
 use crate::relation::{INTERNAL, chunk_name};
@@ -34,7 +35,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 6] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 8] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -76,6 +77,20 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 6] = [
         name: "damage",
         columns: damage_columns,
         rows: |catalog| damage_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_966,
+        schema: MERIDIAN_INFORMATION,
+        name: "backups",
+        columns: backup_columns,
+        rows: |catalog| backup_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_967,
+        schema: MERIDIAN_INFORMATION,
+        name: "backup_progress",
+        columns: progress_columns,
+        rows: |catalog| async move { progress_rows(&catalog) }.boxed(),
     },
 ];
 

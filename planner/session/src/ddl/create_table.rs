@@ -40,7 +40,8 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
         if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
-            for statement in self.parse(&table_options::script(&create.options, &name)?)? {
+            let options = self.fit_copies(&create.options, &name);
+            for statement in self.parse(&table_options::script(&options, &name)?)? {
                 Box::pin(self.dispatch(&statement, &[], cancel)).await?;
             }
         }

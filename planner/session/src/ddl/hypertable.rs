@@ -10,7 +10,9 @@ use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, record_field};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{ChunkInterval, ComputedCall, HypertableCall};
+use meridian_planner_syntax::statements::table_options::Options;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
@@ -127,6 +129,24 @@ impl Session {
             Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),
             _ => answer(call, &table, 0, false),
         }
+    }
+
+    /// The options of CREATE TABLE with no more copies than there are data nodes, so that a dump fits any cluster.
+    pub(crate) fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
+        let nodes = self.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
+        let mut options = options.clone();
+        if let Some(factor) = options.get_mut("replication_factor")
+            && factor.parse::<i16>().is_ok_and(|factor| nodes > 0 && usize::try_from(factor).is_ok_and(|of| of > nodes))
+        {
+            let message = format!(
+                "hypertable \"{}\" gets replication factor {nodes} instead of {factor}, for want of data nodes",
+                table.name
+            );
+            // A dump sets `client_min_messages` to hide a NOTICE.
+            self.environment().tell("WARNING", message, Some("Add data nodes, and call set_replication_factor."));
+            *factor = nodes.to_string();
+        }
+        options
     }
 
     /// Gives an empty table its dimensions at once. Within a transaction, the table must be one of the workspace.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_client::cluster::{CatalogView, OwnWorkspace, Transaction};
-use meridian_planner_catalog::statement_catalog::{Deferred, Overlay};
+use meridian_planner_catalog::statement_catalog::{Deferred, Overlay, Past};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::ObjectKind;
@@ -30,6 +30,8 @@ pub(crate) struct OpenTransaction {
     pub(super) last_view: Option<Arc<CatalogView>>,
     /// The catalog at that snapshot.
     pub(super) first_view: Option<Arc<CatalogView>>,
+    /// Set by AS OF SYSTEM TIME.
+    pub(super) past: Option<Past>,
 
     pub(super) ddl: Vec<Command>,
     /// Changes by functions of the last statement.
@@ -74,7 +76,7 @@ impl OpenTransaction {
 
     /// The transaction of a session that only reads for a function, as the calling statement does.
     pub(crate) fn of_reader(started_us: i64, overlay: Overlay, snapshot: StatementSnapshot) -> Self {
-        Self { started_us, overlay, pinned: Some(snapshot), ..Self::default() }
+        Self { started_us, past: overlay.past.clone(), overlay, pinned: Some(snapshot), ..Self::default() }
     }
 
     /// A failed transaction that takes this one's place while it is lent, so that no part of the rows is committed.
@@ -123,6 +125,10 @@ impl OpenTransaction {
 
     pub(crate) fn first_view(&self) -> Option<Arc<CatalogView>> {
         self.first_view.clone()
+    }
+
+    pub(super) fn past(&self) -> Option<&Past> {
+        self.past.as_ref()
     }
 
     pub(crate) fn pinned(&self) -> Option<&StatementSnapshot> {

@@ -1,10 +1,12 @@
 //! Snapshots that transactions share, as the connections of `pg_dump --jobs` do. An identifier holds the timestamp and
-//! the catalog version. It is valid on every access node while the transaction that exported it is open.
+//! the catalog version. It is valid on every access node while the transaction that exported it is open. That of a
+//! transaction AS OF SYSTEM TIME also holds the mark's time, and puts its importer under the same rules.
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, INVALID_PARAMETER_VALUE};
-use meridian_proto::{CatalogVersion, Ts};
+use meridian_proto::time_mark::TimeMark;
+use meridian_proto::{CatalogVersion, TimeUs, Ts};
 
 use crate::ddl::done;
 use crate::session::Session;
@@ -14,7 +16,9 @@ impl Session {
     pub(crate) fn note_snapshot(&self) {
         if let Some(present) = &self.present {
             let kept = self.transaction.as_ref().and_then(|open| open.snapshot);
-            present.note_snapshot(kept.map(|(snapshot, version)| format!("{:016X}-{:08X}", snapshot.0, version.0)));
+            let time = self.past().map(|past| format!("-{:X}", past.mark.time.0)).unwrap_or_default();
+            present
+                .note_snapshot(kept.map(|(snapshot, version)| format!("{:016X}-{:08X}{time}", snapshot.0, version.0)));
         }
     }
 
@@ -33,15 +37,20 @@ impl Session {
         // A made-up timestamp would show deleted rows.
         let sessions = self.gateway.activity.peers.as_ref().ok_or_else(invalid)?.sessions().await?;
         let is_exported = sessions.iter().any(|session| session.exported_snapshot.as_deref() == Some(id));
+        let (snapshot, version, time) = parse(id).filter(|_| is_exported).ok_or_else(invalid)?;
+        if let Some(time) = time {
+            self.read_at(TimeMark { time, snapshot, version })?;
+        }
         let open = self.open_mut()?;
-        open.snapshot = Some(parse(id).filter(|_| is_exported).ok_or_else(invalid)?);
+        open.snapshot = Some((snapshot, version));
         // The import counts as a query, after which the isolation level is fixed.
         open.command += 1;
         Ok(done("SET"))
     }
 }
 
-fn parse(id: &str) -> Option<(Ts, CatalogVersion)> {
-    let (snapshot, version) = id.split_once('-')?;
-    Some((Ts(u64::from_str_radix(snapshot, 16).ok()?), CatalogVersion(u64::from_str_radix(version, 16).ok()?)))
+fn parse(id: &str) -> Option<(Ts, CatalogVersion, Option<TimeUs>)> {
+    let numbers: Vec<u64> = id.split('-').map(|part| u64::from_str_radix(part, 16).ok()).collect::<Option<_>>()?;
+    let [snapshot, version, time @ ..] = numbers.as_slice() else { return None };
+    Some((Ts(*snapshot), CatalogVersion(*version), time.first().map(|time| TimeUs(time.cast_signed()))))
 }

@@ -21,6 +21,9 @@ use crate::failure::Failure;
 /// Pause before a call is repeated. A node starts again twice during a recovery.
 pub const ASK_AGAIN: Duration = Duration::from_millis(100);
 
+/// Time that a node which is to be given up has to show that it runs.
+const SILENCE_WAIT: Duration = Duration::from_secs(3);
+
 /// The way to the nodes.
 pub struct Caller<'a> {
     pub cluster: &'a ClusterArgs,
@@ -104,8 +107,24 @@ impl Survey {
                  --data-nodes, or give it up for good with --without {name}"
             )));
         }
+        survey.check_silence(caller).await?;
         survey.given_up = survey.absent().map(|node| node.id).collect();
         survey.check(without).map_err(Failure::failed).map(|()| survey)
+    }
+
+    /// Refuses to give up a node that answers. It may have the newest catalog, and it could never return.
+    async fn check_silence(&self, caller: &Caller<'_>) -> Result<(), Failure> {
+        let asked = self.absent().filter(|node| !self.was_given_up(node.id)).map(|node| async move {
+            let mut client = caller.data_node(&node.address);
+            let found = once(Instant::now() + SILENCE_WAIT, client.survey(wire::SurveyRequest {})).await.ok()?;
+            (found.cluster_id == self.cluster_id && found.node == node.id.0).then_some(node)
+        });
+        let Some(Node { name, address, .. }) = join_all(asked).await.into_iter().flatten().next() else {
+            return Ok(());
+        };
+        Err(Failure::failed(format!(
+            "data node \"{name}\" is to be given up, but still runs at {address}; leave it out of --without, or stop it"
+        )))
     }
 
     fn add(&mut self, witness: Witness) -> Result<(), Failure> {

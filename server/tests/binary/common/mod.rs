@@ -16,7 +16,7 @@ mod script;
 
 pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
-pub use command::{Output, binary, meridian, run, signal_child};
+pub use command::{Output, binary, meridian, run, signal_at_end, signal_child};
 pub use load::{Loader, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;

@@ -25,7 +25,7 @@
 --> error 22023
 --! CALL distributed_exec(NULL);
 --> error 22023
---! SELECT * FROM create_distributed_restore_point('before');
---> error 0A000
---! SELECT create_distributed_restore_point('before');
---> error 0A000
+--! SELECT node_type FROM create_distributed_restore_point('before') WHERE node_name IS NULL;
+--> access_node
+--! SELECT create_distributed_restore_point('');
+--> error 22023

@@ -76,6 +76,21 @@ async fn a_sequence_counts_once_at_all_nodes_and_after_a_crash_of_all() {
 }
 
 #[tokio::test]
+async fn a_sequence_counts_once_after_a_restore() {
+    let store = tempfile::tempdir().unwrap();
+    let flags = ["--set", &format!("backup.url=file://{}", store.path().display())];
+    let [source, target] = [(); 2].map(|()| crate::common::Node::start_with(&flags));
+    source.connect().await.run("CREATE TABLE t (n bigint)").await;
+    Client::connect(url(&source)).await.unwrap().write_once("t", &numbers([1]), "log", 1).await.unwrap();
+    source.connect().await.run("CALL backup_cluster()").await;
+    target.connect().await.run("CALL restore_cluster()").await;
+    let client = Client::connect(url(&target)).await.unwrap();
+    assert_eq!(client.write_once("t", &numbers([1]), "log", 1).await, Ok(false));
+    assert_eq!(client.write_once("t", &numbers([2]), "log", 2).await, Ok(true));
+    assert_eq!(target.connect().await.rows("SELECT n FROM t ORDER BY n").await, ["1", "2"]);
+}
+
+#[tokio::test]
 async fn only_the_latest_batch_of_a_producer_is_kept_and_only_for_a_week() {
     let (mut node, sql, client) = start().await;
     sql.run("CREATE TABLE t (n bigint)").await;

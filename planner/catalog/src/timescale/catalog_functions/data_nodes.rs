@@ -205,7 +205,7 @@ impl Call {
     }
 
     /// Refuses a change that ROLLBACK could not undo.
-    fn check_no_block(&self) -> Result<(), SqlError> {
+    pub(super) fn check_no_block(&self) -> Result<(), SqlError> {
         self.environment.check_may_write(self.name)?;
         if self.catalog.is_in_block {
             return Err(SqlError::new(

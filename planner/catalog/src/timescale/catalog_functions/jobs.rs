@@ -16,6 +16,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 
 use super::actions::{NewAction, check_of};
+use super::backup_policy::{is_backup_policy, retention};
 use super::policies::{Policy, Task, check_interval, create, full_config};
 use super::{Answer, Call, nothing, record};
 use crate::actor::role_name;
@@ -175,6 +176,9 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
     if next_start.is_none() && !starts_alike(&schedule, was) {
         let from = if schedule.is_fixed { Some(now) } else { job.history.last_finish };
         next_start = from.map(|from| schedule::after_success(&schedule, from));
+    }
+    if is_backup_policy(&job) {
+        config.as_deref().map(retention).transpose()?;
     }
     let action = match &job.action {
         Some(action) if check.is_some() || config.is_some() => {

@@ -21,6 +21,7 @@ use meridian_proto::{JobId, SqlType, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
 
 use super::ages::{Age, configured};
+use super::backup_policy::is_backup_policy;
 use super::{Answer, Call, nothing};
 use crate::continuous::time_column;
 use crate::statement_catalog::StatementCatalog;
@@ -287,6 +288,10 @@ pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
 
 /// The statement that a run of a job executes, and the name under which it runs.
 pub fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
+    if is_backup_policy(job) {
+        let config = job.config.replace('\'', "''");
+        return (format!("CALL {}({}, '{config}')", job.procedure, job.id), application_name(job));
+    }
     if job.action.is_some() {
         return (format!("CALL run_job({})", job.id), application_name(job));
     }
@@ -300,6 +305,7 @@ pub(super) fn application_name(job: &Job) -> String {
         Some(Policy::Compression) => "Compression Policy",
         Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
         Some(Policy::Reorder) => "Reorder Policy",
+        None if is_backup_policy(job) => "Backup Policy",
         None => "User-Defined Action",
     };
     format!("{title} [{}]", job.id)

@@ -1,0 +1,176 @@
+//! Finds the backup that a user means, and the mark at which its images are cut (R37).
+
+use std::collections::BTreeSet;
+
+use meridian_proto::catalog::{CatalogObject, Chunk, Table};
+use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
+use meridian_proto::time_mark::TimeMark;
+use meridian_proto::{ClusterId, Refusal, TableId, TimeUs, Ts, wire};
+use meridian_store::{Backup, Store, Url};
+
+use crate::runner::{Runner, tell_time, with_hint};
+
+/// The state to restore. With no field set it is the newest backup.
+#[derive(Clone, Debug, Default)]
+pub struct Point {
+    /// `NAME` or `CLUSTER/NAME`.
+    pub backup: Option<String>,
+    pub as_of: Option<TimeUs>,
+    /// The cluster whose backups are meant, where a store has those of several.
+    pub cluster: Option<ClusterId>,
+}
+
+/// The backups in the stores that a node reads.
+#[derive(Debug, Default)]
+pub struct Listed {
+    /// Oldest first, each with its store.
+    pub backups: Vec<(Url, Backup)>,
+    /// The errors of descriptors that could not be read.
+    pub unreadable: Vec<Refusal>,
+}
+
+/// A backup that is read.
+pub(crate) struct Source {
+    pub url: Url,
+    pub store: Store,
+    pub backup: Backup,
+    /// The backup before it.
+    pub earlier: Option<Backup>,
+    pub catalog: Vec<CatalogObject>,
+    /// The contents without their catalog.
+    pub contents: wire::BackupContents,
+}
+
+impl Runner {
+    pub async fn list(&self) -> Result<Listed, Refusal> {
+        let mut listed = Listed::default();
+        for url in self.locations.readable() {
+            let store = self.locations.open(url).await?;
+            for cluster in store.clusters().await? {
+                let listing = store.backups(cluster).await?;
+                listed.backups.extend(listing.backups.into_iter().map(|backup| (url, backup)));
+                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| refusal));
+            }
+        }
+        // One store may be a copy of the other.
+        listed.backups.sort_by_key(|(_, backup)| (backup.cluster.0, backup.number()));
+        listed.backups.dedup_by_key(|(_, backup)| (backup.cluster, backup.number()));
+        Ok(listed)
+    }
+
+    /// The backups of one cluster that fit a point, the best first. `own` is preferred over other clusters.
+    pub(crate) async fn candidates(
+        &self,
+        point: &Point,
+        own: Option<ClusterId>,
+    ) -> Result<(Listed, Vec<usize>), Refusal> {
+        let mut listed = self.list().await?;
+        let is_meant = |backup: &Backup| {
+            point.cluster.is_none_or(|cluster| cluster == backup.cluster)
+                && point.backup.as_ref().is_none_or(|name| backup.is_called(name))
+        };
+        let clusters = listed.backups.iter().filter(|(_, backup)| is_meant(backup)).map(|(_, backup)| backup.cluster);
+        let cluster = match one_cluster(clusters.collect(), own)? {
+            Some(cluster) => cluster,
+            None => return Err(listed.unreadable.pop().unwrap_or_else(|| missing(point))),
+        };
+        listed.backups.retain(|(_, backup)| backup.cluster == cluster);
+        let meant = (0..listed.backups.len()).filter(|at| is_meant(&listed.backups[*at].1));
+        let Some(time) = point.as_of else {
+            // The damaged one may be the newest.
+            if let Some(refusal) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
+                return Err(with_hint(
+                    refusal.sqlstate(),
+                    refusal.to_string(),
+                    "Name the backup to restore.".to_owned(),
+                ));
+            }
+            let newest_first = meant.rev().collect();
+            return Ok((listed, newest_first));
+        };
+        match meant.clone().find(|at| listed.backups[*at].1.cut().time >= time) {
+            Some(covering) => Ok((listed, vec![covering])),
+            None => {
+                let newest = meant.clone().next_back().map(|at| tell(&listed.backups[at].1)).unwrap_or_default();
+                let hint = format!("The newest is {newest}. A cluster that still runs can take one now.");
+                Err(with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", tell_time(time)), hint))
+            }
+        }
+    }
+
+    pub(crate) async fn open_source(&self, listed: &Listed, at: usize) -> Result<Source, Refusal> {
+        let (url, backup) = listed.backups[at].clone();
+        let store = self.locations.open(url).await?;
+        let mut contents = store.contents(&backup).await?;
+        let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
+        let earlier = listed.backups[..at].last().filter(|(of, _)| *of == url).map(|(_, backup)| backup.clone());
+        Ok(Source { url, store, backup, earlier, catalog, contents })
+    }
+}
+
+impl Source {
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.catalog.iter().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
+    }
+
+    /// The chunks with their images, which are in the same order.
+    pub fn chunks(&self) -> impl Iterator<Item = (&Chunk, &wire::ChunkImage)> {
+        let chunks =
+            self.catalog.iter().filter_map(|of| if let CatalogObject::Chunk(of) = of { Some(of) } else { None });
+        chunks.zip(&self.contents.images)
+    }
+
+    /// The mark at which one table, or the whole cluster, is restored.
+    pub fn mark(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeMark, Refusal> {
+        let cut = self.backup.cut();
+        let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
+        let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
+        let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
+        let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeMark::from(*mark)) else {
+            return Err(self.out_of_reach(time, "no backup knows the state at that time"));
+        };
+        // Two clocks may differ.
+        if mark.snapshot >= cut.snapshot {
+            return Ok(cut);
+        }
+        let alterations = self.contents.alterations.clone().unwrap_or_default();
+        let altered = table.map_or(Some(alterations.last), |table| alterations.tables.get(&table.0).copied());
+        if altered.is_none_or(|altered| altered > mark.version.0) {
+            return Err(self.out_of_reach(time, "DDL or a dropped chunk lies between then and the next backup"));
+        }
+        let mut images = self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
+        if images.any(|(_, image)| Ts(image.horizon) > mark.snapshot) {
+            return Err(self.out_of_reach(time, "rows that were deleted since were purged before the next backup"));
+        }
+        Ok(mark)
+    }
+
+    pub fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {
+        let hint = match &self.earlier {
+            Some(earlier) => format!("The nearest backups are {} and {}.", tell(earlier), tell(&self.backup)),
+            None => format!("The nearest backup is {}.", tell(&self.backup)),
+        };
+        with_hint(SNAPSHOT_TOO_OLD, format!("cannot restore to {}: {reason}", tell_time(time)), hint)
+    }
+}
+
+fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Option<ClusterId>, Refusal> {
+    let names: BTreeSet<String> = clusters.iter().map(ToString::to_string).collect();
+    match own.filter(|own| clusters.contains(own)) {
+        None if names.len() > 1 => {
+            let hint = format!("Name one of the clusters {}.", Vec::from_iter(names).join(", "));
+            Err(with_hint(AMBIGUOUS_PARAMETER, "backups of several clusters fit".to_owned(), hint))
+        }
+        own => Ok(own.or(clusters.first().copied())),
+    }
+}
+
+fn missing(point: &Point) -> Refusal {
+    let message =
+        point.backup.as_ref().map_or("there is no backup".to_owned(), |of| format!("backup \"{of}\" does not exist"));
+    with_hint(UNDEFINED_OBJECT, message, "The view meridian_information.backups lists the backups.".to_owned())
+}
+
+fn tell(backup: &Backup) -> String {
+    format!("\"{}\" of {}", backup.name(), tell_time(backup.cut().time))
+}

@@ -1,0 +1,120 @@
+//! The cut of a backup: a timestamp, and the catalog as a statement at that timestamp sees it (R35).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::{CatalogObject, Chunk, Table};
+use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::role::{DATABASE_OID, PUBLIC_SCHEMA_OID};
+use meridian_proto::time_mark::TimeMark;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{Refusal, Ts, wire};
+
+use crate::runner::{Runner, deadline, now};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+pub(crate) struct Cut {
+    pub mark: TimeMark,
+    pub view: Arc<CatalogView>,
+    facts: wire::CutFacts,
+}
+
+impl Runner {
+    /// The marks reach back to the timestamp `marks_from`.
+    pub(crate) async fn cut(&self, marks_from: Ts) -> Result<Cut, Refusal> {
+        let until = deadline();
+        while tokio::time::Instant::now() < until {
+            if let Some(cut) = self.try_cut(marks_from).await? {
+                return Ok(cut);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Err(Refusal::Unavailable("a change of the schema stays undecided, so no backup can begin".to_owned()))
+    }
+
+    async fn try_cut(&self, marks_from: Ts) -> Result<Option<Cut>, Refusal> {
+        let before = self.cluster.catalog.current();
+        let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
+        let time = now();
+        let has_later_drop = view.version() > version && view.all_dropping().any(|of| before.dropping(of.id).is_none());
+        if has_later_drop || view.workspaces().any(|workspace| workspace.in_doubt().is_some()) {
+            return Ok(None);
+        }
+        let facts = self.cluster.meta.cut(marks_from, deadline()).await?;
+        // A sequence that was restarted since the snapshot would give the values of the backup's rows again.
+        let after = self.cluster.confirmed_view(deadline()).await?;
+        let cut = Cut { mark: TimeMark { time, snapshot, version: view.version() }, view, facts };
+        let later: Vec<_> = after.objects().collect();
+        let is_kept = |object: &Arc<Object>| {
+            later.binary_search_by_key(&object.oid, |of| of.oid).is_ok_and(|at| continues(later[at], object))
+        };
+        let is_whole = cut.objects().filter(|object| is_sequence(object)).all(is_kept);
+        Ok(is_whole.then_some(cut))
+    }
+}
+
+impl Cut {
+    /// Temporary tables, and those of open transactions, are left out.
+    pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.view.tables().filter(|table| workspace_of(&table.namespace).is_none())
+    }
+
+    pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
+        self.tables().flat_map(|table| self.view.chunks_of(table.id))
+    }
+
+    fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.view.objects().filter(|object| workspace_of(&object.namespace).is_none())
+    }
+
+    /// The backup's contents, given an image for each chunk.
+    pub fn contents(&self, images: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
+        let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
+        let catalog = self.catalog()?.into_iter().map(Into::into).collect();
+        Ok(wire::BackupContents { catalog, images, marks, alterations, gaps })
+    }
+
+    fn catalog(&self) -> Result<Vec<CatalogObject>, Refusal> {
+        let view = &self.view;
+        let mut oids: BTreeSet<u32> = [DATABASE_OID, PUBLIC_SCHEMA_OID].into();
+        oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
+        let mut catalog: Vec<_> = oids.iter().map(|oid| CatalogObject::Access((*view.access(*oid)).clone())).collect();
+        catalog.extend(self.tables().map(|table| CatalogObject::Table(Table::clone(table))));
+        catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))));
+        for object in self.objects() {
+            catalog.push(CatalogObject::Object(self.with_position(object)?));
+        }
+        catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
+        let jobs = view.jobs().filter(|job| job.action.is_some() || oids.contains(&job.table.0));
+        catalog.extend(jobs.map(|job| CatalogObject::Job((**job).clone())));
+        // The catalog drops the comments of objects that are left out.
+        catalog.extend(view.comments().map(|comment| CatalogObject::Comment((**comment).clone())));
+        Ok(catalog)
+    }
+
+    fn with_position(&self, object: &Object) -> Result<Object, Refusal> {
+        if !is_sequence(object) {
+            return Ok(object.clone());
+        }
+        let found = self.facts.sequences.binary_search_by_key(&object.oid, |sequence| sequence.oid);
+        let at = found.map_err(|_| Refusal::Protocol(format!("sequence \"{}\" has no position", object.name)))?;
+        Ok(self.facts.sequences[at].clone().try_into()?)
+    }
+}
+
+/// Whether a sequence has at most advanced. Views get its position now and then.
+fn continues(later: &Object, earlier: &Object) -> bool {
+    let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&later.kind, &earlier.kind) else { return false };
+    let has_advanced = match now.next.zip(was.next) {
+        Some((now, before)) => now == before || (now > before) == (was.increment > 0),
+        None => now.next.is_none(),
+    };
+    (has_advanced || was.cycles) && Sequence { next: was.next, ..now.clone() } == *was
+}
+
+fn is_sequence(object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Sequence(_))
+}

@@ -1,0 +1,25 @@
+//! Backups and restores, as an access node runs them. Data nodes move the files; this crate tells them which.
+//!
+//! Each operation of the `runner` holds a `lease` in the catalog, and spreads its chunks over their primaries
+//! (`spread`). `take` makes a backup of a `cut`, and `remove` deletes backups. `choose` finds the backup and the mark
+//! that a user means. `load` fills new tables from it, for a whole cluster (`restore`) or for one (`restore_table`).
+//! Dropping the future of an operation cancels it, and leaves nothing behind but garbage in the store.
+//!
+//! Modules in order; each uses only those above it.
+
+mod runner;
+mod lease;
+mod spread;
+mod cut;
+mod remove;
+mod take;
+mod choose;
+mod load;
+mod restore;
+mod restore_table;
+
+pub use choose::{Listed, Point};
+pub use load::Restored;
+pub use restore_table::{Relation, TableRestore};
+pub use runner::{Runner, tell_time};
+pub use take::{BackupOptions, Taken};

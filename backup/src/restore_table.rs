@@ -1,0 +1,371 @@
+//! Restores one table beside those that exist. It gets new OIDs, and other names where its own are taken (R37).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::{CatalogObject, Table, TableKind};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
+use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
+use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
+use meridian_proto::transfer::{Floors, TransferKind};
+use meridian_proto::{Refusal, RoleId, TableId};
+
+use crate::choose::{Point, Source};
+use crate::load::{Plan, Restored};
+use crate::runner::{Runner, deadline, with_hint};
+
+/// PostgreSQL's limit for names.
+const NAME_BYTES_MAX: usize = 63;
+
+/// A table's name as a user wrote it.
+#[derive(Clone, Debug)]
+pub struct Relation {
+    pub schema: Option<String>,
+    pub name: String,
+}
+
+#[derive(Clone, Debug)]
+pub struct TableRestore {
+    pub table: Relation,
+    /// The schemas in which a table without a schema is looked for, in order.
+    pub search_path: Vec<String>,
+    /// Without a schema, the new name is in that of the table.
+    pub new_name: Option<Relation>,
+    /// With neither a backup nor a time, it is the newest backup that has the table.
+    pub point: Point,
+    /// The owner, if the table's own is gone.
+    pub caller: RoleId,
+}
+
+/// A table of a backup on its way into a catalog.
+struct Adoption<'a> {
+    source: &'a Source,
+    view: &'a CatalogView,
+    old: &'a Table,
+    table: Table,
+    /// New OIDs by the old ones.
+    oids: BTreeMap<u32, u32>,
+    /// Names of the relations in the new table's schema.
+    taken: BTreeSet<String>,
+}
+
+impl Runner {
+    pub async fn restore_table(&self, asked: &TableRestore) -> Result<Restored, Refusal> {
+        let (listed, candidates) = self.candidates(&asked.point, Some(self.cluster_id().await?)).await?;
+        let name = &asked.table.name;
+        for at in candidates {
+            let source = self.open_source(&listed, at).await?;
+            match (find(&source, asked), asked.point.as_of) {
+                (Some((table, new)), _) => {
+                    return self.load(&source, self.plan_table(&source, table, new, asked).await?).await;
+                }
+                (None, Some(time)) => {
+                    return Err(source.out_of_reach(time, &format!("the next backup has no table \"{name}\"")));
+                }
+                (None, None) => {}
+            }
+        }
+        let message = match &asked.point.backup {
+            Some(backup) => format!("backup \"{backup}\" has no table \"{name}\""),
+            None => format!("no backup of cluster {} has a table \"{name}\"", listed.backups[0].1.cluster),
+        };
+        Err(with_hint(
+            UNDEFINED_TABLE,
+            message,
+            "The argument cluster looks among the backups of another cluster.".to_owned(),
+        ))
+    }
+
+    async fn plan_table(
+        &self,
+        source: &Source,
+        old: &Table,
+        new: Relation,
+        asked: &TableRestore,
+    ) -> Result<Plan, Refusal> {
+        let mark = source.mark(asked.point.as_of, Some(old.id))?;
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        let mut adoption = Adoption::try_new(source, &view, old, new)?;
+        adoption.adopt_types()?;
+        let constraints = adoption.table.constraints.iter().map(|constraint| constraint.oid);
+        let sequences = adoption.sequences().map(|sequence| sequence.oid);
+        let old_oids: Vec<u32> = [old.id.0].into_iter().chain(constraints).chain(sequences).collect();
+        let allocate = Command::AllocateOids { count: old_oids.len() as u32 };
+        let (Reply::Oid(first), _) = self.cluster.meta.propose(allocate, deadline()).await? else {
+            return Err(Refusal::Protocol("the catalog gave no OIDs".to_owned()));
+        };
+        adoption.renumber(old_oids.into_iter().zip(first..).collect());
+        let mut objects = adoption.adopt_sequences();
+        objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, asked.caller)));
+        let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
+        Ok(Plan { kind: TransferKind::TableRestore, mark, floors: Floors::default(), tables, objects, notices })
+    }
+}
+
+/// The table of that name, or the one that stores the continuous aggregate of that name.
+fn find<'a>(source: &'a Source, asked: &TableRestore) -> Option<(&'a Table, Relation)> {
+    let (schemas, name) =
+        (asked.table.schema.as_ref().map_or(asked.search_path.as_slice(), std::slice::from_ref), &asked.table.name);
+    schemas.iter().find_map(|schema| {
+        let store = source.catalog.iter().find_map(|object| match object {
+            CatalogObject::Object(view) if view.namespace == *schema && view.name == *name => view.continuous(),
+            _ => None,
+        });
+        let is_it = |of: &&Table| {
+            (of.namespace == *schema && of.name == *name) || store.is_some_and(|store| store.materialization == of.id)
+        };
+        let new = asked.new_name.as_ref().unwrap_or(&asked.table);
+        let new = Relation { schema: new.schema.clone().or_else(|| Some(schema.clone())), name: new.name.clone() };
+        Some((source.tables().find(is_it)?, new))
+    })
+}
+
+impl<'a> Adoption<'a> {
+    /// Refuses a name at once that the catalog would refuse after the load.
+    fn try_new(source: &'a Source, view: &'a CatalogView, old: &'a Table, new: Relation) -> Result<Self, Refusal> {
+        let (namespace, name) = (new.schema.unwrap_or_default(), new.name);
+        if namespace != "public" && !view.objects().any(|of| of.kind == ObjectKind::Schema && of.name == namespace) {
+            let hint = "Create the schema, or give new_name with another one.".to_owned();
+            return Err(with_hint(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist"), hint));
+        }
+        let objects = view.objects().filter(|of| of.namespace == namespace && of.kind != ObjectKind::Schema);
+        let mut taken: BTreeSet<String> = objects.map(|object| object.name.clone()).collect();
+        for table in view.tables().filter(|table| table.namespace == namespace) {
+            taken.extend(table.constraints.iter().map(|of| of.name.clone()).chain([table.name.clone()]));
+        }
+        if !taken.insert(name.clone()) {
+            let hint = "Give new_name, or rename the one that exists.".to_owned();
+            return Err(with_hint(DUPLICATE_TABLE, format!("relation \"{name}\" already exists"), hint));
+        }
+        let mut table = Table { namespace, name, ..old.clone() };
+        table.constraints.retain(|constraint| constraint.foreign().is_none());
+        Ok(Self { source, view, old, table, oids: BTreeMap::new(), taken })
+    }
+
+    fn objects(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
+        self.source.catalog.iter().filter_map(|of| if let CatalogObject::Object(of) = of { Some(of) } else { None })
+    }
+
+    fn sequences(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
+        let id = self.old.id;
+        self.objects().filter(move |of| matches!(of.kind, ObjectKind::Sequence(_)) && of.owning_table() == Some(id))
+    }
+
+    /// Gives columns the types of this cluster that have the names of theirs.
+    fn adopt_types(&mut self) -> Result<(), Refusal> {
+        let (stored, view): (Vec<_>, _) = (self.objects().collect(), self.view);
+        for column in &mut self.table.schema.columns {
+            let oids = match &mut column.modifier {
+                Some(Modifier::Enum(oid)) => vec![oid],
+                Some(Modifier::Domain { oid, enum_oid, .. }) => [oid].into_iter().chain(enum_oid).collect(),
+                _ => continue,
+            };
+            for oid in oids {
+                let Some(old) = stored.iter().find(|object| object.oid == *oid & !ARRAY_OID_BIT) else { continue };
+                let Some(fitting) = namesake(view, old).filter(|now| holds_values_of(&now.kind, &old.kind)) else {
+                    let message = format!("type \"{}\" of column \"{}\" is gone or has changed", old.name, column.name);
+                    return Err(with_hint(UNDEFINED_OBJECT, message, "Create the type as it was.".to_owned()));
+                };
+                *oid = fitting.oid | (*oid & ARRAY_OID_BIT);
+            }
+        }
+        Ok(())
+    }
+
+    fn renumber(&mut self, oids: BTreeMap<u32, u32>) {
+        self.table.id = TableId(oids[&self.old.id.0]);
+        if let TableKind::Hypertable(hypertable) = &mut self.table.kind {
+            hypertable.id = 0;
+        }
+        for mut constraint in std::mem::take(&mut self.table.constraints) {
+            (constraint.oid, constraint.name) = (oids[&constraint.oid], self.free_name(&constraint.name));
+            self.table.constraints.push(constraint);
+        }
+        self.oids = oids;
+    }
+
+    fn adopt_sequences(&mut self) -> Vec<CatalogObject> {
+        let mut adopted = Vec::new();
+        for old in self.sequences() {
+            let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
+            let mut object = Object { oid: self.oids[&old.oid], namespace, name, kind: old.kind.clone() };
+            let next_value = format!("nextval('{}')", path_of(&object).replace('\'', "''"));
+            if let ObjectKind::Sequence(sequence) = &mut object.kind
+                && let Some((table, id)) = &mut sequence.owner
+            {
+                *table = self.table.id;
+                let column = self.table.schema.columns.iter_mut().find(|column| column.id == *id);
+                let default = column.and_then(|column| column.default.as_mut());
+                default.filter(|text| is_next_value(text)).into_iter().for_each(|text| text.clone_from(&next_value));
+            }
+            adopted.push(CatalogObject::Object(object));
+        }
+        adopted
+    }
+
+    /// Owners, grants and comments of the table and its parts. Roles are found by their names.
+    fn adopt_attachment(&self, object: &CatalogObject, caller: RoleId) -> Option<CatalogObject> {
+        match object {
+            CatalogObject::Comment(comment) => {
+                Some(CatalogObject::Comment(Comment { object: *self.oids.get(&comment.object)?, ..comment.clone() }))
+            }
+            CatalogObject::Access(access) => {
+                let (object, owner) = (*self.oids.get(&access.object)?, self.role(access.owner).unwrap_or(caller));
+                let grantee =
+                    |grant: &Grant| if grant.grantee == access.owner { Some(owner) } else { self.role(grant.grantee) };
+                let grants =
+                    access.grants.iter().filter_map(|grant| Some(Grant { grantee: grantee(grant)?, ..*grant }));
+                Some(CatalogObject::Access(Access { object, owner, grants: grants.collect() }))
+            }
+            _ => None,
+        }
+    }
+
+    fn role(&self, old: RoleId) -> Option<RoleId> {
+        if old == EVERYBODY || PREDEFINED.iter().any(|(id, _)| *id == old) {
+            return Some(old);
+        }
+        self.source.catalog.iter().find_map(|object| match object {
+            CatalogObject::Role(role) if role.id == old => self.view.role_by_name(&role.name).map(|role| role.id),
+            _ => None,
+        })
+    }
+
+    /// The name of a part of the table, after the table's new name, with a number if that is taken.
+    fn free_name(&mut self, old: &str) -> String {
+        let rest = old.strip_prefix(&self.old.name).filter(|rest| rest.starts_with('_'));
+        let wanted = rest.map_or_else(|| old.to_owned(), |rest| format!("{}{rest}", self.table.name));
+        let numbered = |number: u32| {
+            let suffix = if number == 0 { String::new() } else { number.to_string() };
+            format!("{}{suffix}", &wanted[..wanted.floor_char_boundary(NAME_BYTES_MAX - suffix.len())])
+        };
+        let free = (0..).map(numbered).find(|name| !self.taken.contains(name)).unwrap_or_default();
+        self.taken.insert(free.clone());
+        free
+    }
+
+    fn notices(&self) -> Vec<String> {
+        let name = &self.table.name;
+        let listed = |what: String, names: BTreeSet<String>| {
+            (!names.is_empty()).then(|| format!("{what}: {}", Vec::from_iter(names).join(", ")))
+        };
+        let needed = listed(format!("\"{name}\" fails to take rows until these exist again"), self.missing_objects());
+        let roles = listed(format!("\"{name}\" has lost its owner or grants with these roles"), self.missing_roles());
+        let aggregate = self.objects().find(|of| of.continuous().is_some_and(|of| of.materialization == self.old.id));
+        let aggregate =
+            aggregate.map(|of| format!("\"{name}\" is a hypertable with the stored rows of \"{}\"", of.name));
+        [self.left_out(), needed, roles, aggregate].into_iter().flatten().collect()
+    }
+
+    /// The routines and sequences that the table's expressions name, and that this cluster lacks.
+    fn missing_objects(&self) -> BTreeSet<String> {
+        let table = &self.table;
+        let mut texts: Vec<&String> = table.schema.columns.iter().flat_map(|column| &column.default).collect();
+        texts.extend(table.hypertable().and_then(|hypertable| hypertable.integer_now.as_ref()));
+        for generated in &table.generated {
+            if let GeneratedKind::Stored(text) = &generated.kind {
+                texts.push(text);
+            }
+        }
+        for constraint in &table.constraints {
+            match &constraint.kind {
+                ConstraintKind::Check(text) | ConstraintKind::Index(text) => texts.push(text),
+                ConstraintKind::Key(key) => texts.extend(key.parts.iter().chain(&key.condition)),
+                ConstraintKind::Foreign(_) => {}
+            }
+        }
+        let is_named = |object: &&Object| {
+            let name = match &object.kind {
+                ObjectKind::Routine(routine) => &routine.name,
+                ObjectKind::Sequence(_) if object.owning_table() != Some(self.old.id) => &object.name,
+                _ => return false,
+            };
+            texts.iter().any(|text| mentions(text, name))
+        };
+        let missing = self.objects().filter(is_named).filter(|object| namesake(self.view, object).is_none());
+        missing.map(|object| format!("{}.{}", object.namespace, object.name)).collect()
+    }
+
+    fn missing_roles(&self) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for object in &self.source.catalog {
+            if let CatalogObject::Access(access) = object
+                && self.oids.contains_key(&access.object)
+            {
+                ids.extend(access.grants.iter().map(|grant| grant.grantee).chain([access.owner]));
+            }
+        }
+        let missing = self.source.catalog.iter().filter_map(|object| match object {
+            CatalogObject::Role(role) if ids.contains(&role.id) && self.role(role.id).is_none() => {
+                Some(role.name.clone())
+            }
+            _ => None,
+        });
+        missing.collect()
+    }
+
+    fn left_out(&self) -> Option<String> {
+        let id = self.old.id;
+        let mut parts = Vec::new();
+        for table in self.source.tables() {
+            let keys =
+                table.constraints.iter().filter(|of| of.foreign().is_some_and(|to| table.id == id || to.table == id));
+            parts.extend(keys.map(|key| format!("foreign key \"{}\" of \"{}\"", key.name, table.name)));
+        }
+        parts.extend(self.source.catalog.iter().filter_map(|object| match object {
+            CatalogObject::Job(job) if job.table == id => Some(format!("job {} ({})", job.id, job.procedure)),
+            CatalogObject::Object(Object { kind: ObjectKind::Trigger(trigger), .. }) if trigger.table == id => {
+                Some(format!("trigger \"{}\"", trigger.name))
+            }
+            CatalogObject::Object(view) if view.continuous().is_some_and(|aggregate| aggregate.source == id) => {
+                Some(format!("continuous aggregate \"{}\"", view.name))
+            }
+            _ => None,
+        }));
+        (!parts.is_empty()).then(|| format!("not restored with \"{}\": {}", self.table.name, parts.join(", ")))
+    }
+}
+
+fn namesake<'a>(view: &'a CatalogView, old: &Object) -> Option<&'a Object> {
+    let is_it =
+        |now: &&Object| now.namespace == old.namespace && now.name == old.name && now.kind != ObjectKind::Schema;
+    view.objects().map(AsRef::as_ref).find(is_it)
+}
+
+/// Whether a name stands in an SQL text, and not just as a part of a longer one.
+fn mentions(text: &str, name: &str) -> bool {
+    let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
+    text.match_indices(name)
+        .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + name.len()..].starts_with(is_part))
+}
+
+fn holds_values_of(now: &ObjectKind, old: &ObjectKind) -> bool {
+    match (now, old) {
+        (ObjectKind::Enum(now), ObjectKind::Enum(old)) => old.iter().all(|label| now.contains(label)),
+        (ObjectKind::Domain(now), ObjectKind::Domain(old)) => {
+            now.value.type_name() == old.value.type_name()
+                && (old.value.not_null || !now.value.not_null)
+                && now.checks.iter().all(|check| old.checks.iter().any(|of| of.kind == check.kind))
+        }
+        _ => false,
+    }
+}
+
+/// Whether a DEFAULT is nothing but the call that a serial or identity column has.
+fn is_next_value(default: &str) -> bool {
+    let argument = default.strip_prefix("nextval('").and_then(|rest| rest.rsplit_once('\''));
+    argument.is_some_and(|(path, end)| !path.replace("''", "").contains('\'') && [")", "::regclass)"].contains(&end))
+}
+
+fn path_of(object: &Object) -> String {
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_';
+    let quoted =
+        |name: &str| match name.chars().all(is_plain) && !name.starts_with(|first: char| first.is_ascii_digit()) {
+            true => name.to_owned(),
+            false => format!("\"{}\"", name.replace('"', "\"\"")),
+        };
+    format!("{}.{}", quoted(&object.namespace), quoted(&object.name))
+}

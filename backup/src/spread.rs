@@ -1,0 +1,202 @@
+//! Has the primaries of many chunks capture or load them, all nodes at once. A chunk whose primary fails is given to
+//! the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream, StreamExt};
+use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_client::cluster::data::is_dead;
+use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_proto::catalog::Chunk;
+use meridian_proto::transfer::{TransferProgress, TransferStep};
+use meridian_proto::wire::image_report::News;
+use meridian_proto::wire::images_client::ImagesClient;
+use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::lease::Lease;
+
+/// Chunks in one request: with ten segments each, 10,000 earlier images are 8 MB.
+const REQUEST_CHUNKS_MAX: usize = 10_000;
+/// Time for which chunks are tried again while none is finished. A failover or a restart takes less.
+const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two reports of the progress. Each is a change of the catalog, which every data node syncs.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+const FIRST_REPORT: Duration = Duration::from_millis(150);
+/// Longest time for which a backup keeps dropped chunks, whose space an operator may be waiting for.
+const KEEP_DROPPED_MAX: Duration = Duration::from_secs(600);
+
+pub(crate) enum Request {
+    Capture(wire::CaptureRequest),
+    Load(wire::LoadRequest),
+}
+
+/// The work on a set of chunks.
+pub(crate) trait Work: Send {
+    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request;
+
+    fn note_image(&mut self, image: wire::ChunkImage);
+}
+
+pub(crate) struct Spread<'a> {
+    cluster: &'a Cluster,
+    lease: &'a Lease,
+    left: BTreeSet<ChunkId>,
+    progress: TransferProgress,
+    reported: TransferProgress,
+    /// The moment at which the catalog may forget dropped chunks again.
+    keeps_until: Option<Instant>,
+    /// The last failure that another try may mend.
+    trouble: Option<Refusal>,
+    /// The reason why a chunk can never be captured at this cut.
+    outdated: Option<Refusal>,
+}
+
+impl<'a> Spread<'a> {
+    pub fn of_captures(cluster: &'a Cluster, lease: &'a Lease, chunks: BTreeSet<ChunkId>) -> Self {
+        Self { keeps_until: Some(Instant::now() + KEEP_DROPPED_MAX), ..Self::of_loads(cluster, lease, chunks, 0) }
+    }
+
+    pub fn of_loads(cluster: &'a Cluster, lease: &'a Lease, left: BTreeSet<ChunkId>, bytes: u64) -> Self {
+        let progress = TransferProgress { chunks: left.len() as u64, bytes, ..TransferProgress::default() };
+        let reported = TransferProgress::default();
+        Self { cluster, lease, left, progress, reported, keeps_until: None, trouble: None, outdated: None }
+    }
+
+    /// # Errors
+    /// `Conflict` if a chunk has changed in a way that needs a new cut. The other chunks are finished first.
+    pub async fn run(mut self, work: &mut impl Work) -> Result<(), Refusal> {
+        let mut failing_since = None;
+        while !self.left.is_empty() {
+            let before = self.left.len();
+            self.round(work).await?;
+            failing_since = failing_since.filter(|_| self.left.len() == before).or(Some(Instant::now()));
+            let Some(trouble) = self.trouble.take().filter(|_| !self.left.is_empty()) else { continue };
+            if failing_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+                return Err(trouble);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        self.outdated.map_or(Ok(()), Err)
+    }
+
+    async fn round(&mut self, work: &mut impl Work) -> Result<(), Refusal> {
+        let view = self.cluster.catalog.current();
+        let mut calls = Vec::new();
+        for (node, chunks) in self.by_primary(&view) {
+            for chunks in chunks.chunks(REQUEST_CHUNKS_MAX) {
+                calls.push(call(self.cluster, node, work.request(&view, chunks)).map(move |report| (node, report)));
+            }
+        }
+        let mut reports = stream::select_all(calls);
+        let mut ticks = tokio::time::interval_at(Instant::now() + FIRST_REPORT, REPORT_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.trouble = Some(Refusal::Unavailable("a data node gave no answer for a chunk".to_owned()));
+        loop {
+            tokio::select! {
+                report = reports.next() => match report {
+                    Some((node, Ok(report))) => self.note(node, report, work)?,
+                    Some((node, Err(refusal))) => self.note_refusal(node, refusal)?,
+                    None => return Ok(()),
+                },
+                _ = ticks.tick() => self.report().await?,
+            }
+        }
+    }
+
+    fn by_primary(&mut self, view: &CatalogView) -> BTreeMap<NodeId, Vec<Arc<Chunk>>> {
+        let mut nodes: BTreeMap<NodeId, Vec<Arc<Chunk>>> = BTreeMap::new();
+        self.left.retain(|id| {
+            let chunk = view.chunk(*id).or_else(|| view.dropping(*id));
+            match chunk {
+                Some(chunk) => nodes.entry(chunk.primary).or_default().push(Arc::clone(chunk)),
+                None => self.outdated = Some(Refusal::Conflict(format!("chunk {id} was dropped"))),
+            }
+            chunk.is_some()
+        });
+        nodes
+    }
+
+    fn note(&mut self, node: NodeId, report: wire::ImageReport, work: &mut impl Work) -> Result<(), Refusal> {
+        let chunk = ChunkId(report.chunk);
+        match report.news.ok_or_else(|| Refusal::Protocol("a report without news".to_owned()))? {
+            News::BytesDue(bytes) => self.progress.bytes += bytes,
+            News::BytesDone(bytes) => {
+                self.progress.bytes_done = self.progress.bytes.min(self.progress.bytes_done + bytes)
+            }
+            News::Captured(image) => {
+                work.note_image(image);
+                self.progress.chunks_done += u64::from(self.left.remove(&chunk));
+            }
+            News::Loaded(_) => self.progress.chunks_done += u64::from(self.left.remove(&chunk)),
+            News::Refusal(refusal) => match Refusal::try_from(refusal)? {
+                Refusal::Snapshot { reason, .. } => {
+                    self.left.remove(&chunk);
+                    self.outdated = Some(Refusal::Conflict(format!("chunk {chunk} has changed: {reason}")));
+                }
+                refusal => self.note_refusal(node, refusal)?,
+            },
+        }
+        Ok(())
+    }
+
+    fn note_refusal(&mut self, node: NodeId, refusal: Refusal) -> Result<(), Refusal> {
+        let name = self.cluster.catalog.current().node(node).map_or_else(|| node.to_string(), |of| of.name.clone());
+        let at_node = |text: &str| format!("data node {name}: {text}");
+        self.trouble = Some(match refusal {
+            Refusal::Statement { sqlstate, message } => {
+                return Err(Refusal::Statement { sqlstate, message: at_node(&message) });
+            }
+            Refusal::Catalog { sqlstate, message, hint } => {
+                return Err(Refusal::Catalog { sqlstate, message: at_node(&message), hint });
+            }
+            Refusal::Protocol(text) => return Err(Refusal::Protocol(at_node(&text))),
+            Refusal::DiskFull(text) => return Err(Refusal::DiskFull(at_node(&text))),
+            // The node looks for a sound replica meanwhile.
+            Refusal::Corruption(text) => Refusal::Corruption(at_node(&text)),
+            Refusal::Unavailable(text) | Refusal::NodeDown(text) => Refusal::Unavailable(at_node(&text)),
+            refusal => Refusal::Unavailable(at_node(&refusal.to_string())),
+        });
+        Ok(())
+    }
+
+    async fn report(&mut self) -> Result<(), Refusal> {
+        if self.keeps_until.take_if(|until| *until <= Instant::now()).is_some() {
+            self.lease.step(TransferStep::KeepDropped(false)).await?;
+        }
+        if std::mem::replace(&mut self.reported, self.progress) != self.progress {
+            self.lease.step(TransferStep::Report(self.progress)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The reports of one node. They end with an error when the node fails, since a hung one closes no connection.
+fn call(cluster: &Cluster, node: NodeId, request: Request) -> BoxStream<'static, Result<wire::ImageReport, Refusal>> {
+    let (channel, mut views) =
+        (cluster.address_of(node).map(|of| cluster.channels.channel(&of)), cluster.catalog.subscribe());
+    let reports = stream::once(async move {
+        let mut client = ImagesClient::new(channel?).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let answer = match request {
+            Request::Capture(request) => client.capture(request).await,
+            Request::Load(request) => client.load(request).await,
+        };
+        Ok::<_, Refusal>(
+            answer.map_err(Refusal::from_status)?.into_inner().map(|report| report.map_err(Refusal::from_status)),
+        )
+    });
+    let has_died = Box::pin(async move { drop(views.wait_for(|view| is_dead(view, node)).await) });
+    let reports = futures::TryStreamExt::try_flatten(reports).boxed().take_until(has_died);
+    let next = stream::unfold(Some(reports), |reports| async move {
+        let mut reports = reports?;
+        match reports.next().await {
+            Some(Ok(report)) => Some((Ok(report), Some(reports))),
+            Some(Err(refusal)) => Some((Err(refusal), None)),
+            None => reports.take_result().map(|()| (Err(Refusal::NodeDown("it is down".to_owned())), None)),
+        }
+    });
+    next.boxed()
+}

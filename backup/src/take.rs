@@ -1,0 +1,234 @@
+//! Takes a backup (R35, R36). Each round captures all chunks at one cut. A round whose cut was overtaken leaves its
+//! uploads to the next one, so that rounds get shorter.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::Chunk;
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
+use meridian_proto::transfer::{Floors, TransferKind, TransferStep};
+use meridian_proto::wire::{BackupDescriptor, ChunkImage};
+use meridian_proto::{ChunkId, ClusterId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_store::{Backup, Retention, Store, Url, objects_of};
+use prost::Message;
+use tracing::info;
+
+use crate::cut::Cut;
+use crate::lease::Lease;
+use crate::remove::{collect, uncollected};
+use crate::runner::{Runner, now, with_hint};
+use crate::spread::{Request, Spread, Work};
+
+/// Cuts after which a backup gives up. Only DDL and purges during a round overtake a cut.
+const CUTS_MAX: usize = 20;
+/// Age up to which marks are repeated: the default of `data.history`. A busy cluster has 6,000 of them, in 130 KB.
+const REPEATED_MARKS_US: i64 = 600_000_000;
+/// PostgreSQL's limit for the name of a restore point.
+const NAME_BYTES_MAX: usize = 63;
+
+#[derive(Clone, Debug, Default)]
+pub struct BackupOptions {
+    pub name: Option<String>,
+    /// Whether the backup shares no object with earlier ones.
+    pub is_full: bool,
+    /// The rule by which earlier backups are dropped afterwards.
+    pub retention: Option<Retention>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Taken {
+    pub backup: Backup,
+    /// Flaws of earlier backups, and of the cleaning up.
+    pub warnings: Vec<String>,
+}
+
+/// A backup while it is taken.
+struct Taking<'a> {
+    runner: &'a Runner,
+    store: &'a Store,
+    cluster: ClusterId,
+    lease: &'a Lease,
+    /// The newest image of each chunk, at first those of the backup before.
+    images: BTreeMap<ChunkId, ChunkImage>,
+    warnings: Vec<String>,
+}
+
+struct Captures<'a> {
+    cut: &'a Cut,
+    number: u64,
+    images: &'a mut BTreeMap<ChunkId, ChunkImage>,
+}
+
+impl Runner {
+    /// Waits for a backup that is running, and then takes one.
+    pub async fn backup(&self, options: &BackupOptions) -> Result<Taken, Refusal> {
+        options.name.as_deref().map(check_name).transpose()?;
+        let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
+        let (last, name) = (store.backups(cluster).await?.last_number(), options.name.as_deref().unwrap_or_default());
+        let lease = self.lease(TransferKind::Backup, last, name, Floors::default()).await?;
+        let taking =
+            Taking { runner: self, store: &store, cluster, lease: &lease, images: BTreeMap::new(), warnings: vec![] };
+        let taken = taking.run(options).await;
+        lease.end().await;
+        taken
+    }
+}
+
+impl Taking<'_> {
+    async fn run(mut self, options: &BackupOptions) -> Result<Taken, Refusal> {
+        let listing = self.store.backups(self.cluster).await?;
+        if let Some(name) = options.name.as_ref().filter(|name| listing.backups.iter().any(|of| of.is_called(name))) {
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("backup \"{name}\" already exists")));
+        }
+        let earlier = listing.backups.last();
+        if let Some(earlier) = earlier.filter(|_| !options.is_full) {
+            self.inherit(earlier).await?;
+        }
+        let cut = self.capture(marks_from(&listing.backups)).await?;
+        let backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
+        self.publish(&backup).await?;
+        let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
+        info!(task = "backup", name = backup.name(), bytes, bytes_sent, "took a backup");
+        if let Err(refusal) = self.clean_up(options.retention).await {
+            self.warnings.push(uncollected(&refusal));
+        }
+        Ok(Taken { backup, warnings: self.warnings })
+    }
+
+    /// Takes over the images of the newest backup, as far as the store still has them.
+    async fn inherit(&mut self, earlier: &Backup) -> Result<(), Refusal> {
+        let inventory = self.store.inventory(self.cluster).await?;
+        let flaw = match self.store.contents(earlier).await {
+            Ok(contents) => {
+                let flaw = contents.images.iter().flat_map(objects_of).find_map(|object| inventory.flaw(object));
+                let whole = contents.images.into_iter().filter(|image| objects_of(image).all(|of| inventory.has(of)));
+                self.images = whole.map(|image| (ChunkId(image.chunk), image)).collect();
+                flaw
+            }
+            Err(refusal) => Some(refusal.to_string()),
+        };
+        let name = earlier.name();
+        self.warnings.extend(flaw.map(|flaw| format!("backup \"{name}\" is not whole, unlike the new one: {flaw}")));
+        Ok(())
+    }
+
+    async fn capture(&mut self, marks_from: Ts) -> Result<Cut, Refusal> {
+        let mut cuts = 0;
+        loop {
+            self.lease.step(TransferStep::KeepDropped(true)).await?;
+            let cut = self.runner.cut(marks_from).await?;
+            let spread = Spread::of_captures(&self.runner.cluster, self.lease, cut.chunks().map(|of| of.id).collect());
+            cuts += 1;
+            match spread.run(&mut Captures { cut: &cut, number: self.lease.number, images: &mut self.images }).await {
+                Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "the backup takes a new cut"),
+                captured => return captured.map(|()| cut),
+            }
+        }
+    }
+
+    /// Writes the contents, and checks that the store shows every object that they name.
+    async fn describe(&mut self, cut: &Cut, name: String) -> Result<Backup, Refusal> {
+        let number = self.lease.number;
+        let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no image", chunk.id));
+        let images = cut.chunks().map(|chunk| self.images.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
+        let contents = cut.contents(images.collect::<Result<_, _>>()?)?;
+        let stored = self.store.write(self.cluster, number, contents.encode_to_vec().into()).await?;
+        self.store.read(self.cluster, &stored).await?;
+        let objects = || contents.images.iter().flat_map(objects_of).chain([&stored]);
+        let inventory = self.store.inventory(self.cluster).await?;
+        if let Some(flaw) = objects().find_map(|object| inventory.flaw(object)) {
+            let message = format!("{} lacks an object that was written there: {flaw}", self.store.url());
+            return Err(with_hint(IO_ERROR, message, "All nodes must see the same store at backup.url.".to_owned()));
+        }
+        let descriptor = BackupDescriptor {
+            number,
+            name,
+            cut: Some(cut.mark.into()),
+            finished: now().0,
+            chunks: contents.images.len() as u64,
+            bytes: objects().map(|object| object.bytes).sum(),
+            bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
+            contents: Some(stored.clone()),
+        };
+        Ok(Backup { cluster: self.cluster, descriptor })
+    }
+
+    async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
+        self.lease.confirm().await?;
+        let published = async {
+            self.store.publish(backup).await?;
+            // A later collector may have missed the descriptor, and deleted its objects.
+            self.lease.step(TransferStep::Complete(backup.cut().time)).await.map(drop)
+        };
+        let published = published.await;
+        if published.is_err() {
+            // If this fails too, the backup is whole or counts as late.
+            let _ = self.store.withdraw(self.cluster, backup.number()).await;
+        }
+        published
+    }
+
+    async fn clean_up(&self, retention: Option<Retention>) -> Result<(), Refusal> {
+        if let Some(retention) = retention {
+            let mut backups = self.store.backups(self.cluster).await?.backups;
+            backups.retain(|backup| backup.number() <= self.lease.number);
+            let expired: HashSet<u64> = retention.expired(&backups, now()).map(Backup::number).collect();
+            for number in expired {
+                if !self.runner.is_being_restored(number).await? {
+                    self.store.withdraw(self.cluster, number).await?;
+                }
+            }
+        }
+        collect(self.store, self.cluster, self.lease, Some(self.lease.number)).await
+    }
+}
+
+impl Work for Captures<'_> {
+    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request {
+        let tables: HashSet<_> = chunks.iter().map(|chunk| chunk.table).collect();
+        let columns = tables.into_iter().filter_map(|table| self.cut.view.table(table)).map(|table| {
+            let ids = table.schema.columns.iter().map(|column| column.id.0.into()).collect();
+            (table.id.0, wire::CutColumns { schema_version: table.schema.version.0, ids })
+        });
+        let chunks = chunks.iter().map(|chunk| wire::ChunkToCapture {
+            chunk: chunk.id.0,
+            epoch: chunk.epoch.0,
+            table: chunk.table.0,
+            earlier: self.images.get(&chunk.id).cloned(),
+        });
+        Request::Capture(wire::CaptureRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: view.version().0,
+            number: self.number,
+            snapshot: self.cut.mark.snapshot.0,
+            chunks: chunks.collect(),
+            columns: columns.collect(),
+        })
+    }
+
+    fn note_image(&mut self, image: ChunkImage) {
+        self.images.insert(ChunkId(image.chunk), image);
+    }
+}
+
+/// The timestamp from which on a backup keeps marks. Those of recent backups are repeated, so that dropping one of them
+/// leaves no hole between the others.
+fn marks_from(earlier: &[Backup]) -> Ts {
+    let old = earlier.iter().map(Backup::cut).rfind(|cut| cut.time.0 < now().0 - REPEATED_MARKS_US);
+    old.map_or(Ts(0), |cut| cut.snapshot)
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    let is_forbidden = |letter: char| letter == '/' || letter.is_control();
+    if name.is_empty()
+        || name.len() > NAME_BYTES_MAX
+        || name.contains(is_forbidden)
+        || Backup::number_in(name).is_some()
+    {
+        let hint =
+            format!("A name has 1 to {NAME_BYTES_MAX} bytes and no slash, and is not \"backup-\" with a number.");
+        return Err(with_hint(INVALID_PARAMETER_VALUE, "invalid name for a backup".to_owned(), hint));
+    }
+    Ok(())
+}

@@ -1,0 +1,224 @@
+//! Fills a new chunk from an image (R37). Files get the chunk's identity as they arrive. Only those with deleted rows
+//! or with commits above the cut are rewritten.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use meridian_proto::{Lsn, Refusal, SegmentId, Ts};
+
+use super::chunk::{Chunk, ChunkState};
+use super::live_segment::LiveSegment;
+use super::options::ChunkSpec;
+use super::rewrite::{Rewrite, RowEdit};
+use super::{Inner, Shard};
+use crate::disk::{AlignedBuffer, Disk, DiskFile};
+use crate::error::EngineError;
+use crate::layout;
+use crate::manifest::{self, ManifestOwner, ManifestV3, SegmentV2, StateV3};
+use crate::pace::breathe;
+use crate::record::Local;
+use crate::replica::planted::{Bug, is_planted};
+use crate::segment::{Label, Relabel, SegmentExpectation};
+
+/// Bytes of a segment that are checked and written at once.
+const WRITE_BYTES: usize = 1 << 20;
+
+pub struct Image {
+    /// The replica that was captured.
+    pub source: ManifestOwner,
+    pub manifest: Bytes,
+    /// Later commits are left out.
+    pub cut: Ts,
+}
+
+/// The segments of an image come in the order of its manifest.
+#[derive(Clone, Debug)]
+pub enum ImagePart {
+    /// Begins a segment with its last bytes, from the footer on.
+    Tail(Bytes),
+    /// The next bytes of the whole file.
+    Contents(Bytes),
+}
+
+impl<D: Disk> Shard<D> {
+    /// Gives a chunk that has only this replica, and no rows, those of an image. A repeated call changes nothing.
+    /// A crash leaves all rows or none.
+    pub async fn restore_chunk(
+        &self,
+        spec: ChunkSpec,
+        image: Image,
+        parts: impl Stream<Item = ImagePart> + Unpin,
+    ) -> Result<(), Refusal> {
+        let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
+        inner.check_alive()?;
+        let _claim = inner.removals.claim(id)?;
+        let old = inner.chunk(id).ok();
+        // Only a restore gives a chunk a horizon before its first deletion.
+        if old.as_ref().is_some_and(|old| old.state.borrow().replica.state().horizon >= image.cut) {
+            return Ok(());
+        }
+        let is_unused = |old: &Rc<Chunk<D>>| {
+            let state = old.state.borrow();
+            state.replica.epoch() <= epoch
+                && state.segments.is_empty()
+                && state.memtable.is_empty()
+                && state.frozen.is_none()
+        };
+        if !spec.replicas.is_alone() || !old.as_ref().is_none_or(is_unused) {
+            return Err(Refusal::Conflict(format!("chunk {id} is in use")));
+        }
+        // From here on no opening creates an empty replica.
+        inner.removals.gone.borrow_mut().insert(id);
+        match old {
+            Some(old) => inner.remove(&old).await?,
+            // An attempt whose caller went away may have left a manifest, whose files must not be written again.
+            None if inner.removals.pins.borrow().contains_key(&id) => inner.delete_folder(id).await?,
+            None => {}
+        }
+        match inner.fill_from_image(&spec, image, parts).await {
+            Ok(state) => inner.admit(id, state),
+            Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
+        }
+        Ok(())
+    }
+}
+
+impl<D: Disk> Inner<D> {
+    async fn fill_from_image(
+        &self,
+        spec: &ChunkSpec,
+        image: Image,
+        mut parts: impl Stream<Item = ImagePart> + Unpin,
+    ) -> Result<ChunkState<D>, Refusal> {
+        let (id, epoch) = (spec.chunk, spec.replicas.epoch);
+        let name = PathBuf::from(format!("the image of chunk {}", image.source.chunk));
+        let mut manifest = manifest::decode(&image.manifest, image.source, &name)?;
+        if Ts(manifest.state.horizon) > image.cut {
+            return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), image.cut)));
+        }
+        let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
+        self.log_local(id, epoch, Local::Receiving).await?;
+        self.checked(self.disk.create_directory(&directory).await)?;
+        self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
+        for segment in &manifest.segments {
+            let source =
+                SegmentExpectation { cluster: image.source.cluster, chunk: image.source.chunk, segment: segment.id() };
+            self.receive_relabelled(spec, (name.join(layout::segment_name(segment.id())), source), segment, &mut parts)
+                .await?;
+        }
+        let received: Vec<SegmentId> = manifest.segments.iter().map(SegmentV2::id).collect();
+        manifest.cut(image.cut);
+        manifest.table = spec.table.0;
+        let trimmed = self.trim(spec, &mut manifest, image.cut).await;
+        trimmed.map_err(|error| self.fail_if_unsynced(error))?;
+        let manifest = ManifestV3 { arrived_at, ..adopted(manifest, spec, image.cut) };
+        for unused in received.into_iter().filter(|id| manifest.segments.iter().all(|kept| kept.id() != *id)) {
+            self.disk.remove(&layout::segment_path(&directory, unused)).await?;
+        }
+        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Refusal::Protocol)?;
+        // A manifest may never name a segment that a power cut can take away.
+        self.checked(self.disk.sync_directory(&directory).await)?;
+        self.checked(manifest::store(&self.disk, &directory, self.options.owner_of(id), &manifest).await)?;
+        Ok(state)
+    }
+
+    async fn receive_relabelled(
+        &self,
+        spec: &ChunkSpec,
+        (name, source): (PathBuf, SegmentExpectation),
+        segment: &SegmentV2,
+        parts: &mut (impl Stream<Item = ImagePart> + Unpin),
+    ) -> Result<(), Refusal> {
+        let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was given up", spec.chunk));
+        let Some(ImagePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
+        let label = Label { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk };
+        let mut relabel = Relabel::try_new(name, source, Some(label), (&tail, segment.file_bytes))?;
+        let directory = layout::chunk_directory(&self.options.directory, spec.chunk);
+        let (file, mut position) = (self.disk.create(&layout::segment_path(&directory, segment.id())).await?, 0);
+        while !relabel.is_done() {
+            let Some(ImagePart::Contents(contents)) = parts.next().await else { return Err(given_up()) };
+            for bytes in contents.chunks(WRITE_BYTES) {
+                breathe().await;
+                let blocks = relabel.pass(bytes)?;
+                if !blocks.is_empty() {
+                    file.write_at(position, AlignedBuffer::of(&blocks)).await?;
+                    position += blocks.len() as u64;
+                }
+            }
+            self.renew_arrival(spec.chunk, spec.replicas.epoch).await?;
+        }
+        self.checked(file.sync().await)
+    }
+
+    /// Rewrites the segments that have rows which a reader at the cut does not see. The work is done under the image's
+    /// own columns, by which its deletions name rows.
+    async fn trim(&self, spec: &ChunkSpec, manifest: &mut ManifestV3, cut: Ts) -> Result<(), EngineError> {
+        let state = ChunkState::restore(spec.chunk, &self.options, manifest).map_err(EngineError::Rows)?;
+        let chunk = Chunk::new(spec.chunk, &self.options, state, &Rc::default());
+        let segments = chunk.state.borrow().segments.clone();
+        manifest.segments.clear();
+        for segment in segments {
+            let unseen = self.unseen_rows(&chunk, &segment, cut).await?;
+            if unseen.is_empty() {
+                manifest.segments.push(segment.store());
+                continue;
+            }
+            let _turn = self.take_turn(&chunk).await?;
+            let rewrite = Rewrite::of_one(&chunk, segment, RowEdit::LeaveOut(unseen));
+            manifest.segments.extend(self.write_fresh(&rewrite).await?);
+        }
+        manifest.segment_next = chunk.state.borrow().files.segment_next.0;
+        Ok(())
+    }
+
+    /// The rows that were deleted up to the cut, or committed after it, by row group.
+    async fn unseen_rows(
+        &self,
+        chunk: &Chunk<D>,
+        segment: &Rc<LiveSegment<D::File>>,
+        cut: Ts,
+    ) -> Result<BTreeMap<usize, Vec<u32>>, EngineError> {
+        let deletions = chunk.state.borrow().chunk_deletions();
+        if deletions.all.is_empty() && segment.stored.commits.is_none_or(|(_, max)| max <= cut.0) {
+            return Ok(BTreeMap::new());
+        }
+        let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
+        segment.find_hits(&reader, &deletions).await?;
+        let all: Vec<_> = deletions.all.iter().map(|(_, deletion)| Rc::clone(deletion)).collect();
+        let mut unseen = segment.hits.of(&all);
+        for (number, group) in reader.row_groups().enumerate() {
+            if group.commits.is_some_and(|(_, max)| max > cut)
+                && !is_planted(Bug::LaterRowsRestored)
+                && let Some(commits) = reader.read(number, &[], &breathe).await?.commits
+            {
+                let rows = unseen.entry(number).or_default();
+                rows.extend((0..group.rows).filter(|row| commits.get(*row) > cut).map(|row| row as u32));
+                rows.sort_unstable();
+                rows.dedup();
+            }
+        }
+        Ok(unseen)
+    }
+}
+
+/// The manifest of the new chunk. Its log begins here, and nothing in it names a transaction of the image's cluster.
+fn adopted(mut manifest: ManifestV3, spec: &ChunkSpec, cut: Ts) -> ManifestV3 {
+    if !is_planted(Bug::TransactionsRestored) {
+        manifest.segments.iter_mut().for_each(SegmentV2::forget_transaction);
+    }
+    let (epoch, schema_version) = (spec.replicas.epoch.0, spec.schema.version.0);
+    let invalidations = manifest.state.invalidations;
+    let state =
+        StateV3 { epoch, lsn: Lsn(0).next().0, horizon: cut.0, schema_version, invalidations, ..StateV3::default() };
+    ManifestV3 {
+        schema: (&spec.schema).into(),
+        sort: (&spec.sort).into(),
+        epoch,
+        bitmaps: Vec::new(),
+        state,
+        ..manifest
+    }
+}

@@ -1,0 +1,54 @@
+//! The service for backups and restores. A call lasts as long as its caller listens, and reports each chunk by itself.
+
+mod background;
+mod reports;
+mod capture;
+mod load;
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::stream::BoxStream;
+use meridian_proto::wire;
+use meridian_proto::wire::images_server::Images;
+use meridian_store::Locations;
+use tonic::{Request, Response, Status};
+
+use self::reports::Reports;
+use crate::request::check_wire_version;
+use crate::service::{Inner, Service};
+
+#[derive(Clone)]
+pub struct ImagesService {
+    service: Arc<Inner>,
+    locations: Locations,
+}
+
+type Answer = Result<Response<BoxStream<'static, Result<wire::ImageReport, Status>>>, Status>;
+
+impl ImagesService {
+    pub(crate) fn new(service: &Service, locations: Locations) -> Self {
+        Self { service: Arc::clone(&service.0), locations }
+    }
+}
+
+#[tonic::async_trait]
+impl Images for ImagesService {
+    type CaptureStream = BoxStream<'static, Result<wire::ImageReport, Status>>;
+    type LoadStream = Self::CaptureStream;
+
+    async fn capture(&self, request: Request<wire::CaptureRequest>) -> Answer {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        let (service, store) = (Arc::clone(&self.service), self.locations.open(meridian_store::Url::Backup).await?);
+        Ok(Response::new(Reports::of(|reports| capture::run(service, store, request, reports).boxed())))
+    }
+
+    async fn load(&self, request: Request<wire::LoadRequest>) -> Answer {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        let url = if request.is_at_restore_url { meridian_store::Url::Restore } else { meridian_store::Url::Backup };
+        let (service, store) = (Arc::clone(&self.service), self.locations.open(url).await?);
+        Ok(Response::new(Reports::of(|reports| load::run(service, store, request, reports).boxed())))
+    }
+}

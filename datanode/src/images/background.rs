@@ -1,0 +1,37 @@
+//! The threads that hash and move the bytes of images. They give way to statements, which would otherwise wait for a
+//! core behind them.
+
+use std::sync::LazyLock;
+
+use meridian_proto::Refusal;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::AbortHandle;
+
+/// A thread with this niceness gets a tenth of the time of a busy normal one, so a backup ends on a busy node too.
+const NICENESS: i32 = 10;
+
+static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    let give_way = || {
+        // SAFETY: the call touches no memory. On Linux it concerns the calling thread alone.
+        unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
+    };
+    Builder::new_multi_thread().thread_name("images").on_thread_start(give_way).enable_all().build()
+});
+
+struct AbortOnDrop(AbortHandle);
+
+/// Runs the work on those threads, until it ends or the result is dropped.
+pub(super) async fn run<T: Send + 'static>(
+    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
+) -> Result<T, Refusal> {
+    let runtime = RUNTIME.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for images: {error}")))?;
+    let task = runtime.spawn(work);
+    let _abort = AbortOnDrop(task.abort_handle());
+    task.await.map_err(|error| Refusal::Unavailable(error.to_string()))?
+}
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

@@ -1,0 +1,117 @@
+//! Takes backups during a model run, by the steps of a runner and a data node (R35). Time passes between any two steps,
+//! so that transactions and maintenance come in between.
+
+use std::time::Duration;
+
+use futures::future::{join_all, pending};
+use meridian_engine::manifest::ManifestOwner;
+use meridian_engine::pace::executor;
+use meridian_engine::{Capture, SimulatedDisk};
+use meridian_proto::{ChunkId, Refusal, SegmentId, Ts};
+
+use super::images::{Backup, Backups, ChunkImage, File};
+use super::world::{Activity, Replica, World, refused};
+
+/// Interval at which a backup looks for a transaction that is ending.
+const LOOK_EVERY: Duration = Duration::from_millis(40);
+
+impl World {
+    /// Takes one backup after another. The first may have its cut from an earlier life.
+    pub async fn back_up(&self, primary: &Replica) -> Result<(), String> {
+        let Some(backups) = &self.backups else { return pending().await };
+        if backups.running.borrow().is_some() {
+            self.count(Activity::ResumedBackup);
+        }
+        loop {
+            let begin = || Backup {
+                cut: self.timestamp(),
+                sequence: self.sequence.get(),
+                definition: self.definition.get(),
+                images: [].into(),
+            };
+            let backup = backups.running.borrow_mut().get_or_insert_with(begin).clone();
+            let left = self.chunks.iter().filter(|chunk| !backup.images.contains_key(chunk));
+            let captures = left.map(|chunk| self.add_image(primary, backups, &backup, *chunk));
+            let mut is_overtaken = false;
+            for captured in join_all(captures).await {
+                match captured {
+                    Err(Refusal::Snapshot { .. }) => is_overtaken = true,
+                    captured => captured.map_err(refused)?,
+                }
+            }
+            backups.complete.borrow_mut().extend(backups.running.take().filter(|_| !is_overtaken));
+            self.count(if is_overtaken { Activity::OvertakenCut } else { Activity::Backup });
+            self.dawdle().await;
+            // Most cuts fall into the end of a transaction, where they can tear it.
+            let waits = !self.one_in(3);
+            while waits && !self.is_foreign_stage_ending() {
+                executor::sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    fn is_foreign_stage_ending(&self) -> bool {
+        self.open.borrow().values().any(|open| open.is_ending && open.pieces.keys().any(|chunk| *chunk != open.holder))
+    }
+
+    async fn add_image(
+        &self,
+        primary: &Replica,
+        backups: &Backups,
+        backup: &Backup,
+        chunk: ChunkId,
+    ) -> Result<(), Refusal> {
+        let earlier = backups.newest.borrow().get(&chunk).cloned();
+        let asked_with = if backups.asks_with_zero { Ts(0) } else { backup.cut };
+        let image = self.image_of(primary, chunk, (backup, asked_with), earlier).await?;
+        backups.newest.borrow_mut().insert(chunk, image.clone());
+        backups.running.borrow_mut().as_mut().expect("the backup runs").images.insert(chunk, image);
+        Ok(())
+    }
+
+    async fn image_of(
+        &self,
+        primary: &Replica,
+        chunk: ChunkId,
+        (backup, asked_with): (&Backup, Ts),
+        earlier: Option<ChunkImage>,
+    ) -> Result<ChunkImage, Refusal> {
+        let (snapshot, epoch, node) = (backup.cut, self.epoch(), self.replicas.borrow().primary);
+        self.dawdle().await;
+        let stages = primary.begin_read(chunk, epoch, snapshot).await?;
+        if let Some(earlier) = &earlier
+            && primary.unchanged_form(chunk, epoch, earlier.snapshot)? == Some(earlier.facts.form)
+        {
+            self.count(Activity::KeptImage);
+            return Ok(earlier.clone());
+        }
+        let resolved = self.commits_of(primary, &stages, asked_with).await?;
+        resolved.iter().for_each(|_| self.count(Activity::CommitHeard));
+        self.dawdle().await;
+        let capture = primary.capture(chunk, epoch, snapshot, &resolved).await?;
+        let (facts, schema) = (capture.facts(), backup.definition.schema());
+        if facts.schema_version > schema.version && schema.columns.iter().any(|of| !facts.columns.contains(&of.id)) {
+            return Err(Refusal::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
+        }
+        let of_replica = earlier.filter(|of| (of.source.node, of.facts.arrived_at) == (node, facts.arrived_at));
+        let mut files = Vec::new();
+        self.dawdle().await;
+        for (segment, file_bytes) in facts.segments.iter().copied() {
+            let known = of_replica.iter().flat_map(|image| &image.files).find(|file| file.segment == segment);
+            files.push(match known.inspect(|_| self.count(Activity::SharedFile)) {
+                Some(file) => file.clone(),
+                None => read_file(&capture, segment, file_bytes).await?,
+            });
+        }
+        let source = ManifestOwner { cluster: self.cluster, node, chunk };
+        Ok(ChunkImage { source, snapshot, facts, manifest: capture.manifest().into(), files })
+    }
+}
+
+async fn read_file(capture: &Capture<SimulatedDisk>, segment: SegmentId, file_bytes: u64) -> Result<File, Refusal> {
+    let (mut file, mut bytes) = (capture.open(segment, file_bytes).await?, Vec::new());
+    while let Some(next) = file.next().await? {
+        bytes.extend_from_slice(&next);
+    }
+    Ok(File { segment, bytes, footer_offset: file.footer_offset as usize })
+}

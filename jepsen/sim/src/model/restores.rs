@@ -1,0 +1,184 @@
+//! Restores the backups of a finished run into new clusters, and compares these with the model (R37). Restores meet
+//! wrong bytes, lose their callers and their power, and are repeated.
+
+use std::pin::pin;
+use std::task::Poll;
+
+use futures::future::{Either, poll_fn, select};
+use futures::{FutureExt, stream};
+use meridian_engine::{Image, ImagePart, Resolve, SimulatedDisk};
+use meridian_proto::{ChunkId, Refusal, Ts};
+
+use super::images::{Backup, ChunkImage};
+use super::world::{Activity, NODES, Replica, Snapshot, World, refused};
+
+/// Lives of a restored cluster. The second begins with a restart.
+const LIVES_AFTER: u64 = 2;
+/// Disk operations of a restore, about. An interruption comes within these.
+const OPERATIONS: u64 = 80;
+
+impl World {
+    /// Restores every backup. One of the new clusters lives on, and its own backups are restored in turn.
+    pub async fn check_backups(&self) -> Result<(), String> {
+        let mut restored = self.restore_all().await?;
+        if restored.is_empty() {
+            return Ok(());
+        }
+        let (world, disks) = restored.swap_remove(self.random(restored.len() as u64) as usize);
+        let lives_on = async {
+            world.run(disks, LIVES_AFTER).await?;
+            world.restore_all().await
+        };
+        lives_on.await.map(drop).map_err(|what| format!("after a restore: {what}"))
+    }
+
+    /// Restores each backup at its cut, and some of them at an earlier timestamp too.
+    async fn restore_all(&self) -> Result<Vec<(World, [SimulatedDisk; 2])>, String> {
+        let (backups, mut restored) = (self.backups.as_ref().map(|of| of.complete.take()), Vec::new());
+        for backup in backups.iter().flatten() {
+            let least = backup.horizon().max(Ts(1));
+            let earlier = self.pick(&[least, Ts(least.0 + self.random(backup.cut.0 - least.0 + 1))]);
+            for cut in [backup.cut].into_iter().chain(self.one_in(2).then_some(earlier)) {
+                let world = self.successor(backup, cut);
+                let disks = world.restore(backup, cut).await;
+                let disks = disks.map_err(|what| format!("the backup at {}, restored at {cut}: {what}", backup.cut))?;
+                self.count(if cut == backup.cut { Activity::Restore } else { Activity::EarlierRestore });
+                for activity in [Activity::InterruptedRestore, Activity::RefusedImage] {
+                    world.counts.borrow().get(&activity).into_iter().for_each(|_| self.count(activity));
+                }
+                restored.push((world, disks));
+            }
+        }
+        Ok(restored)
+    }
+
+    /// Fills this world's chunks, and compares them with its model. Returns the disks after a crash.
+    async fn restore(&self, backup: &Backup, cut: Ts) -> Result<[SimulatedDisk; 2], String> {
+        let [mut disk, other] = self.new_disks();
+        let mut shard = self.open_shard(&disk, NODES[0]).await?;
+        for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
+            // A request may open a chunk before its image arrives.
+            if self.one_in(4) {
+                shard.create_chunk(self.spec(*chunk)).await.map_err(refused)?;
+            }
+            if self.one_in(6) {
+                self.offer_flawed(&shard, *chunk, image, cut).await?;
+            }
+        }
+        while self.one_in(4) {
+            disk.cut_power(1 + self.random(OPERATIONS));
+            if let Either::Left((loaded, _)) =
+                select(pin!(self.load_all(&shard, backup, cut)), pin!(disk.power_lost())).await
+            {
+                loaded?;
+            }
+            drop(shard);
+            disk = disk.crash();
+            self.count(Activity::InterruptedRestore);
+            self.replicas.borrow_mut().epoch.0 += self.random(2);
+            shard = self.open_shard(&disk, NODES[0]).await?;
+        }
+        self.load_all(&shard, backup, cut).await?;
+        self.compare(&shard, cut).await?;
+        drop(shard);
+        Ok([disk.crash(), other])
+    }
+
+    async fn load_all(&self, shard: &Replica, backup: &Backup, cut: Ts) -> Result<(), String> {
+        for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
+            if self.one_in(4) {
+                let load = self.load(shard, *chunk, image, cut, self.parts_of(image));
+                within_polls(self.random(OPERATIONS), load).await.transpose().map_err(refused)?;
+            }
+            for _ in 0..=self.random(2) {
+                self.load(shard, *chunk, image, cut, self.parts_of(image)).await.map_err(refused)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn load(
+        &self,
+        shard: &Replica,
+        chunk: ChunkId,
+        image: &ChunkImage,
+        cut: Ts,
+        parts: Vec<ImagePart>,
+    ) -> Result<(), Refusal> {
+        let image = Image { source: image.source, manifest: image.manifest.clone().into(), cut };
+        shard.restore_chunk(self.spec(chunk), image, stream::iter(parts)).await
+    }
+
+    /// The files in parts of any size.
+    fn parts_of(&self, image: &ChunkImage) -> Vec<ImagePart> {
+        let mut parts = Vec::new();
+        for file in &image.files {
+            parts.push(ImagePart::Tail(file.bytes[file.footer_offset..].to_vec().into()));
+            let contents = file.bytes.chunks(1000 + self.random(10_000) as usize);
+            parts.extend(contents.map(|bytes| ImagePart::Contents(bytes.to_vec().into())));
+        }
+        parts
+    }
+
+    /// An image with a wrong bit, with swapped files, without its end or without the history for the cut must give an
+    /// error, and leave no chunk.
+    async fn offer_flawed(
+        &self,
+        shard: &Replica,
+        chunk: ChunkId,
+        image: &ChunkImage,
+        mut cut: Ts,
+    ) -> Result<(), String> {
+        let (mut image, flaw) = (image.clone(), self.random(6));
+        let files = image.files.len() as u64;
+        match flaw {
+            0 if image.facts.horizon > Ts(1) => cut = Ts(image.facts.horizon.0 - 1),
+            1 if files > 0 => {}
+            2 if files > 1 => image.files.swap(0, 1),
+            3 | 4 if files > 0 => self.flip_bit(&mut image.files[self.random(files) as usize].bytes),
+            _ => self.flip_bit(&mut image.manifest),
+        }
+        let mut parts = self.parts_of(&image);
+        parts.truncate(parts.len().saturating_sub(usize::from(flaw == 1)));
+        if self.load(shard, chunk, &image, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
+            return Err(format!("an image with flaw {flaw} has left chunk {chunk}"));
+        }
+        self.count(Activity::RefusedImage);
+        Ok(())
+    }
+
+    /// Zeros are spared, since no checksum covers a file's padding and no reader looks at it.
+    fn flip_bit(&self, bytes: &mut [u8]) {
+        let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        bytes[self.pick(&places)] ^= 1 << self.random(8);
+    }
+
+    /// Reads at the cut and now, and verifies all files. Some new transactions are aborted first, which would take the
+    /// restored runs with their ids along.
+    async fn compare(&self, shard: &Replica, cut: Ts) -> Result<(), String> {
+        let aborted: Vec<_> = (0..self.random(3)).map(|_| self.new_transaction()).collect();
+        for chunk in self.chunks.iter().copied() {
+            shard.open_chunk(self.spec(chunk)).await.map_err(refused)?;
+            for transaction in aborted.iter().copied() {
+                let abort = Resolve { chunk, epoch: self.epoch(), transaction, commit: None };
+                shard.resolve(abort).await.map_err(refused)?;
+            }
+            let now = self.snapshot();
+            for snapshot in [Snapshot { ts: cut, ..now }, now] {
+                self.read(shard, chunk, snapshot, None).await?.ok_or("the history of a restored chunk has ended")?;
+            }
+            shard.verify_chunk(chunk, &async |_| Ok(())).await.map_err(refused)?;
+        }
+        self.model.borrow_mut().check()
+    }
+}
+
+/// Drops the work unless it ends within this number of polls, as a caller does that goes away.
+async fn within_polls<T>(mut polls: u64, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work.map(Some));
+    poll_fn(|context| {
+        polls = polls.saturating_sub(1);
+        if polls == 0 { Poll::Ready(None) } else { work.poll_unpin(context) }
+    })
+    .await
+}

@@ -1,0 +1,213 @@
+//! Backups and restores while they run (R34). A restore builds its tables in the private schema of its workspace. They
+//! appear in one entry, or go with the workspace.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table, TableKind};
+use meridian_proto::command::Reply;
+use meridian_proto::role::BOOTSTRAP;
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE};
+use meridian_proto::transfer::{Floors, LAST_BACKUP, LAST_RESTORE, Transfer, TransferKind, TransferStep};
+use meridian_proto::workspace::{Workspace, private_namespace, workspace_of};
+use meridian_proto::{CatalogVersion, ChunkId, Refusal, TimeUs, Ts};
+
+use super::{Catalog, Outcome};
+
+/// The setting with the last number that a backup was given.
+const LAST_NUMBER: &str = "backup.number";
+/// The setting with the greatest timestamp of a restored row.
+const ORACLE_FLOOR: &str = "oracle.floor";
+
+impl Catalog {
+    /// The caller takes back a step that fails.
+    pub(super) fn step_transfer(
+        &mut self,
+        version: CatalogVersion,
+        workspace: Workspace,
+        step: TransferStep,
+    ) -> Outcome {
+        let Some(mut transfer) = workspace.transfer.clone() else {
+            let TransferStep::Begin(transfer, floors) = step else { return Err(out_of_order()) };
+            return self.begin_transfer(workspace, transfer, floors);
+        };
+        match (step, transfer.kind.writes()) {
+            (TransferStep::Report(progress), _) => transfer.progress = progress,
+            (TransferStep::KeepDropped(keeps), true) => {
+                transfer.forgettable = keeps.then(|| self.dropping.keys().copied().collect());
+            }
+            (TransferStep::Complete(at), true) => {
+                return self.set_setting(LAST_BACKUP.to_owned(), Some(at.0.to_string()));
+            }
+            (TransferStep::AddTables(tables), false) => {
+                tables.into_iter().try_for_each(|table| self.add_table(version, workspace.oid, table))?;
+            }
+            (TransferStep::AddChunks(cells), false) => return self.add_chunks(workspace.oid, &cells),
+            (TransferStep::Publish(objects), false) => return self.publish(&workspace, transfer.kind, objects),
+            _ => return Err(out_of_order()),
+        }
+        self.put_workspace(Workspace { transfer: Some(transfer), ..workspace });
+        Ok(Reply::Done)
+    }
+
+    /// Timestamps up to this one may not be given out any more, since restored rows have them.
+    #[must_use]
+    pub fn oracle_floor(&self) -> Ts {
+        Ts(self.number_in(ORACLE_FLOOR))
+    }
+
+    /// Whether a backup may still capture this dropped chunk.
+    pub(super) fn is_kept_for_backup(&self, chunk: ChunkId) -> bool {
+        self.transfers().filter_map(|of| of.forgettable.as_ref()).any(|of| of.binary_search(&chunk).is_err())
+    }
+
+    /// Whether the table's chunks are being loaded. A second replica would be an empty one.
+    pub(super) fn is_being_restored(&self, table: &Table) -> bool {
+        workspace_of(&table.namespace).and_then(|oid| self.workspaces.get(&oid)).is_some_and(|of| of.transfer.is_some())
+    }
+
+    fn transfers(&self) -> impl Iterator<Item = &Transfer> {
+        self.workspaces.values().filter_map(|workspace| workspace.transfer.as_ref())
+    }
+
+    fn number_in(&self, setting: &str) -> u64 {
+        self.setting(setting).and_then(|number| number.parse().ok()).unwrap_or(0)
+    }
+
+    fn begin_transfer(&mut self, workspace: Workspace, mut transfer: Transfer, floors: Floors) -> Outcome {
+        let excludes = |kind: TransferKind| kind == TransferKind::Restore || (kind.writes() && transfer.kind.writes());
+        if let Some(other) = self.transfers().find(|other| excludes(other.kind)) {
+            let message = format!("the {} of \"{}\" is running", other.kind.name(), other.name);
+            return Err(Refusal::catalog(OBJECT_IN_USE, message));
+        }
+        if transfer.kind == TransferKind::Restore {
+            self.check_empty(workspace.oid)?;
+            // An open transaction may hold OIDs that objects of the backup have.
+            if self.workspaces.len() > 1 {
+                return Err(not_empty("another session is changing it"));
+            }
+        }
+        if transfer.kind.writes() {
+            transfer.number = transfer.number.max(self.number_in(LAST_NUMBER)) + 1;
+            self.set_setting(LAST_NUMBER.to_owned(), Some(transfer.number.to_string()))?;
+        }
+        self.raise_floors(floors)?;
+        self.put_workspace(Workspace { transfer: Some(transfer), ..workspace });
+        Ok(Reply::Done)
+    }
+
+    fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
+        let counters = &mut self.counters;
+        counters.oid = counters.oid.max(floors.oid);
+        counters.hypertable = counters.hypertable.max(floors.hypertable);
+        counters.job = counters.job.max(floors.job);
+        if floors.timestamp > self.oracle_floor() {
+            self.oracle_upto = self.oracle_upto.max(floors.timestamp);
+            self.set_setting(ORACLE_FLOOR.to_owned(), Some(floors.timestamp.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn check_empty(&self, own: u32) -> Result<(), Refusal> {
+        let tables = self.tables.values().filter(|table| workspace_of(&table.namespace) != Some(own));
+        let tables = tables.map(|table| format!("it has the table \"{}\"", table.name));
+        let objects = self.objects.values().map(|object| format!("it has \"{}\"", object.name));
+        let roles = self.roles.values().filter(|role| role.id != BOOTSTRAP);
+        let roles = roles.map(|role| format!("it has the role \"{}\"", role.name));
+        let jobs = self.jobs.keys().map(|job| format!("it has the job {job}"));
+        tables.chain(objects).chain(roles).chain(jobs).next().map_or(Ok(()), |reason| Err(not_empty(&reason)))
+    }
+
+    fn add_table(&mut self, version: CatalogVersion, workspace: u32, mut table: Table) -> Result<(), Refusal> {
+        if table.id.0 > self.counters.oid || self.tables.contains_key(&table.id) {
+            return Err(Refusal::Protocol(format!("the OID {} is not free", table.id)));
+        }
+        (table.namespace, table.name) = (private_namespace(workspace), table.id.to_string());
+        (table.created, table.constraints) = (version, Vec::new());
+        if let TableKind::Hypertable(hypertable) = &mut table.kind
+            && hypertable.id == 0
+        {
+            self.counters.hypertable += 1;
+            hypertable.id = self.counters.hypertable;
+        }
+        table.group = match table.hypertable() {
+            Some(hypertable) => self.hypertable_group(&table, hypertable, table.replication_factor, &[]),
+            None => self.create_reference_group(table.id),
+        };
+        self.put_table(table);
+        Ok(())
+    }
+
+    fn add_chunks(&mut self, workspace: u32, cells: &[(Cell, Option<TimeUs>)]) -> Outcome {
+        let mut added = Vec::with_capacity(cells.len());
+        for (cell, created) in cells {
+            if self.tables.get(&cell.table).is_none_or(|table| workspace_of(&table.namespace) != Some(workspace)) {
+                return Err(out_of_order());
+            }
+            self.allocate_chunks(&[*cell], true, Some(created.unwrap_or(TimeUs(0))))?;
+            let chunk = Chunk::clone(&self.chunks[&self.cells[cell]]);
+            added.push(chunk.id);
+            self.put_chunk(Chunk {
+                in_sync: vec![chunk.primary],
+                wanted: vec![chunk.primary],
+                created: *created,
+                ..chunk
+            });
+        }
+        Ok(Reply::Chunks(added))
+    }
+
+    fn publish(&mut self, workspace: &Workspace, kind: TransferKind, objects: Vec<CatalogObject>) -> Outcome {
+        if kind == TransferKind::Restore {
+            self.check_empty(workspace.oid)?;
+            self.set_setting(LAST_RESTORE.to_owned(), Some(workspace.oid.to_string()))?;
+        }
+        let mut tables = Vec::new();
+        for object in objects {
+            match object {
+                CatalogObject::Table(table) => tables.push(table),
+                CatalogObject::Object(object) if kind == TransferKind::Restore => self.put_object(object),
+                CatalogObject::Object(object) => drop(self.create_object(object, false, false)?),
+                CatalogObject::Role(role) => self.put_role(role),
+                CatalogObject::Access(access) => self.put_access(access),
+                CatalogObject::Comment(comment) => self.put_comment(comment),
+                CatalogObject::Job(job) => self.put_job(job),
+                CatalogObject::Setting(setting) => drop(self.set_setting(setting.name, Some(setting.value))?),
+                other => return Err(Refusal::Protocol(format!("{:?} cannot be restored", other.key()))),
+            }
+        }
+        tables.into_iter().try_for_each(|table| self.publish_table(workspace.oid, table))?;
+        // A backup may be damaged in a way that its checksums do not show.
+        self.validate().map_err(Refusal::Protocol)?;
+        Ok(Reply::Done)
+    }
+
+    fn publish_table(&mut self, workspace: u32, wanted: Table) -> Result<(), Refusal> {
+        let Table { id, namespace, name, constraints, .. } = wanted;
+        let loaded = self.tables.get(&id).filter(|table| workspace_of(&table.namespace) == Some(workspace));
+        let loaded = Arc::clone(loaded.ok_or_else(out_of_order)?);
+        if !self.has_schema(&namespace) {
+            return Err(Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist")));
+        }
+        if self.table_id(&namespace, &name).is_some() || self.object_by_name(&namespace, &name).is_some() {
+            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
+        }
+        if let Some(chunk) = self.chunks_of(id).find(|chunk| chunk.is_replicated()) {
+            return Err(Refusal::Conflict(format!("chunk {} was moved while it was restored", chunk.id)));
+        }
+        self.names.remove(&(loaded.namespace.clone(), loaded.name.clone()));
+        self.put_table(Table { namespace, name, constraints, ..Table::clone(&loaded) });
+        Ok(())
+    }
+}
+
+fn not_empty(reason: &str) -> Refusal {
+    Refusal::Catalog {
+        sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
+        message: format!("a restore needs an empty cluster, and {reason}"),
+        hint: Some("Start a new cluster, or bring single tables back with restore_table.".to_owned()),
+    }
+}
+
+fn out_of_order() -> Refusal {
+    Refusal::Protocol("a step that does not fit its transfer".to_owned())
+}

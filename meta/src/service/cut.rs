@@ -1,0 +1,24 @@
+//! The parts of the catalog that a backup needs and that no view has.
+
+use meridian_proto::catalog::CatalogObject;
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::{Ts, wire};
+
+use crate::catalog::{Catalog, TimeMarks};
+
+pub(super) fn facts(catalog: &Catalog, marks: &TimeMarks, from: Ts) -> wire::CutFacts {
+    let mut alterations = wire::Alterations { last: catalog.last_altered().0, ..Default::default() };
+    let mut sequences = Vec::new();
+    for object in catalog.catalog_objects() {
+        match object {
+            CatalogObject::Table(table) => alterations.tables.extend([(table.id.0, catalog.table_altered(table.id).0)]),
+            CatalogObject::Object(object @ Object { kind: ObjectKind::Sequence(_), .. }) => {
+                sequences.push(object.into())
+            }
+            _ => {}
+        }
+    }
+    let gaps = marks.since(from).filter(|(_, follows_gap)| *follows_gap).map(|(mark, _)| mark.snapshot.0).collect();
+    let marks = marks.since(from).map(|(mark, _)| mark.into()).collect();
+    wire::CutFacts { sequences, marks, alterations: Some(alterations), gaps }
+}

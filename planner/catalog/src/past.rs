@@ -1,0 +1,75 @@
+//! What a transaction `AS OF SYSTEM TIME` may read (R33). The catalog has only today's definitions, so they must be
+//! those of the mark. The past has deleted rows, so only a table's owner sees it.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, SNAPSHOT_TOO_OLD};
+use meridian_proto::workspace::workspace_of;
+
+use crate::actor::Actor;
+use crate::statement_catalog::StatementCatalog;
+
+impl StatementCatalog {
+    pub(crate) fn check_past_table(&self, table: &Table) -> Result<(), SqlError> {
+        let Some(past) = &self.overlay.past else { return Ok(()) };
+        // The owners of views and of SECURITY DEFINER routines lend their privileges for today's rows only.
+        let access = self.view.access(table.id.0);
+        let owns = |role: &&String| Actor::find(&self.view, role).is_some_and(|of| of.is_superuser || of.owns(&access));
+        if ![&past.began_as, &past.runs_as].iter().all(owns) {
+            let message = format!("must be owner of table {} to read it AS OF SYSTEM TIME", table.name);
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
+        }
+        if workspace_of(&table.namespace).is_some() {
+            let message = format!("temporary table \"{}\" cannot be read AS OF SYSTEM TIME", table.name);
+            return Err(SqlError::new(SNAPSHOT_TOO_OLD, message));
+        }
+        if self.is_altered(table.id.0) {
+            let message =
+                format!("table \"{}\" was created or altered, or has lost chunks, since that time", table.name);
+            return Err(SqlError::new(SNAPSHOT_TOO_OLD, message)
+                .with_hint("Choose a later time, or get the table from a backup with restore_table()."));
+        }
+        let has_type = |of: &&Arc<Object>| {
+            table.schema.columns.iter().any(|column| {
+                column.modifier.and_then(Modifier::enum_oid).is_some_and(|oid| oid & !ARRAY_OID_BIT == of.oid)
+            })
+        };
+        self.view.objects().filter(has_type).try_for_each(|of| self.check_past_object(of))
+    }
+
+    pub(crate) fn check_past_object(&self, object: &Object) -> Result<(), SqlError> {
+        let hint = "Choose a later time, or query the tables themselves.";
+        let (kind, what, hint) = match &object.kind {
+            _ if !self.is_altered(object.oid) => return Ok(()),
+            ObjectKind::View(_) if object.continuous().is_some_and(|of| of.is_real_time) => {
+                ("continuous aggregate", "created, altered or refreshed", hint)
+            }
+            ObjectKind::View(_) => ("view", "created or altered", hint),
+            ObjectKind::Routine(_) => ("routine", "created or altered", hint),
+            ObjectKind::Enum(_) => {
+                ("type", "altered", "Choose a later time, or get the table from a backup with restore_table().")
+            }
+            ObjectKind::Domain(_) | ObjectKind::Sequence(_) | ObjectKind::Schema | ObjectKind::Trigger(_) => {
+                return Ok(());
+            }
+        };
+        let message = format!("{kind} \"{}\" was {what} since that time", object.name);
+        Err(SqlError::new(SNAPSHOT_TOO_OLD, message).with_hint(hint))
+    }
+
+    pub(crate) fn check_past_routine(&self, oid: u32) -> Result<(), SqlError> {
+        if !self.is_altered(oid) {
+            return Ok(());
+        }
+        self.view.objects().filter(|object| object.oid == oid).try_for_each(|object| self.check_past_object(object))
+    }
+
+    fn is_altered(&self, oid: u32) -> bool {
+        let unaltered = self.overlay.past.as_ref().and_then(|past| past.unaltered.as_ref());
+        unaltered.is_some_and(|(_, oids)| oids.binary_search(&oid).is_err())
+    }
+}

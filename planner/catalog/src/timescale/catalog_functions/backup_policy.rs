@@ -1,0 +1,123 @@
+//! The backup policy: a job that takes a backup and drops the expired ones. It has no hypertable, so it is stored like
+//! a user's job, and belongs to the superuser who added it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::datatypes::IntervalMonthDayNano;
+use datafusion::scalar::ScalarValue;
+use meridian_backup::BackupOptions;
+use meridian_pgtypes::{Format, parse_interval, to_text};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::schedule::length_us;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::job::{Action, Job, JobHistory, Schedule, no_time};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, UNDEFINED_OBJECT};
+use meridian_proto::{SqlType, TableId, TimeUs};
+use meridian_store::{Retention, Url};
+use serde_json::{Map, Value, json};
+
+use super::backups::invalid;
+use super::{Answer, Call, nothing};
+
+pub(super) const PROCEDURE: &str = "_timescaledb_functions.policy_backup";
+const KEEP_ALL: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 2, 0);
+const KEEP_DAILY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 30, 0);
+/// Longest wait before a failed backup is first repeated.
+const RETRY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 0, 300_000_000_000);
+
+#[must_use]
+pub fn is_backup_policy(job: &Job) -> bool {
+    job.procedure == PROCEDURE
+}
+
+/// `add_backup_policy(every, keep_all, keep_daily, if_not_exists)`. Returns -1 if the cluster keeps its policy.
+pub(super) async fn add(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let every = call.interval()?.filter(|every| length_us(*every) > 0);
+    let every = every.ok_or_else(|| invalid("every must be a positive interval"))?;
+    let (keep_all, keep_daily) = (call.interval()?.unwrap_or(KEEP_ALL), call.interval()?.unwrap_or(KEEP_DAILY));
+    let config = json!({ "keep_all": written(keep_all)?, "keep_daily": written(keep_daily)? }).to_string();
+    let (wanted, if_not_exists) = (retention(&config)?, call.flag()? == Some(true));
+    if let Some(existing) = call.backup_policy() {
+        let (message, hint) = ("backup policy already exists", "Change it with alter_job, or remove it first.");
+        if !if_not_exists {
+            return Err(SqlError::new(DUPLICATE_OBJECT, message).with_hint(hint));
+        }
+        if existing.schedule.interval == every && retention(&existing.config)? == wanted {
+            call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+        } else {
+            call.environment.tell("WARNING", format!("{message} with other arguments"), Some(hint));
+        }
+        return Ok(ScalarValue::Int32(Some(-1)));
+    }
+    runner.locations.open(Url::Backup).await?;
+    let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+    };
+    let job = Job {
+        id,
+        procedure: PROCEDURE.to_owned(),
+        table: TableId(0),
+        config,
+        schedule: schedule(every),
+        is_scheduled: true,
+        history: JobHistory { next_start: Some(TimeUs(call.environment.statement_us)), ..JobHistory::default() },
+        action: Some(Action { owner: call.catalog.actor.role, check: None }),
+    };
+    call.catalog.change(Command::CreateJob(Box::new(job))).await?;
+    Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
+}
+
+/// `remove_backup_policy(if_exists)`. The backups stay.
+pub(super) async fn remove(mut call: Call) -> Answer {
+    call.runner()?;
+    match (call.backup_policy(), call.flag()?) {
+        (Some(job), _) => call.catalog.change(Command::DropJob { id: job.id }).await?,
+        (None, Some(true)) => call.environment.tell("NOTICE", "backup policy not found, skipping".to_owned(), None),
+        (None, _) => return Err(SqlError::new(UNDEFINED_OBJECT, "backup policy not found")),
+    }
+    Ok(nothing())
+}
+
+/// `CALL policy_backup(job_id, config)`
+pub(super) async fn run(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
+    let options = BackupOptions { retention: Some(retention(&config)?), ..BackupOptions::default() };
+    call.back_up(&runner, &options).await.map(|_| nothing())
+}
+
+impl Call {
+    fn backup_policy(&self) -> Option<Arc<Job>> {
+        self.catalog.jobs().into_iter().find(|job| is_backup_policy(job))
+    }
+}
+
+/// Reads a configuration. Both keys are needed, since a default in place of a misspelt key might drop backups.
+pub(super) fn retention(config: &str) -> Result<Retention, SqlError> {
+    let config: Map<String, Value> = serde_json::from_str(config).unwrap_or_default();
+    let age = |key: &str| {
+        let interval = config.get(key).and_then(Value::as_str).and_then(|text| parse_interval(text).ok());
+        let us = interval.and_then(|interval| u64::try_from(length_us(interval)).ok());
+        us.map(Duration::from_micros).ok_or_else(|| invalid(&format!("{key} must be an interval that is not negative")))
+    };
+    Ok(Retention { keep_all: age("keep_all")?, keep_daily: age("keep_daily")? })
+}
+
+fn schedule(every: IntervalMonthDayNano) -> Schedule {
+    Schedule {
+        interval: every,
+        initial_start: None,
+        is_fixed: false,
+        time_zone: None,
+        runtime_max: no_time(),
+        retries_max: -1,
+        retry_period: if length_us(every) < length_us(RETRY) { every } else { RETRY },
+    }
+}
+
+fn written(interval: IntervalMonthDayNano) -> Result<Option<String>, SqlError> {
+    let array = ScalarValue::IntervalMonthDayNano(Some(interval)).to_array()?;
+    Ok(to_text(&SqlType::Interval, &array, 0, &Format::default()))
+}

@@ -1,0 +1,146 @@
+//! The procedures that take, drop and restore backups, and restore points. A canceled statement drops their futures,
+//! which ends the operation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::scalar::ScalarValue;
+use meridian_backup::{BackupOptions, Point, Relation, Restored, Runner, TableRestore, Taken};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::command::Command;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+use meridian_proto::time_mark::{MARK_SPACING_US, RESTORE_POINT_PREFIX};
+use meridian_proto::{SqlType, TimeUs, Ts};
+use meridian_store::Backup;
+use tokio::time::Instant;
+
+use super::{Answer, Call, nothing, record_text};
+use crate::virtual_table::{text, texts, time};
+
+/// PostgreSQL's limit for the name of a restore point.
+const NAME_BYTES_MAX: usize = 63;
+/// Longest wait for a timestamp. It is longer than an election.
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(15);
+
+/// `backup_cluster(name, full)`
+pub(super) async fn take(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let options = BackupOptions { name: call.text()?, is_full: call.flag()? == Some(true), retention: None };
+    call.back_up(&runner, &options).await.map(|_| nothing())
+}
+
+/// `drop_backup(name)`
+pub(super) async fn remove(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let name = call.text()?.ok_or_else(|| invalid("name cannot be NULL"))?;
+    if let Some(warning) = runner.drop_backup(&name).await? {
+        call.environment.tell("WARNING", warning, None);
+    }
+    Ok(nothing())
+}
+
+/// `restore_cluster(backup, as_of, replication_factor, cluster)`
+pub(super) async fn restore_cluster(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let (backup, as_of, copies) = (call.text()?, call.any_time()?, call.integer()?);
+    let point = point(backup, as_of, call.text()?)?;
+    let copies = copies.map(u16::try_from).transpose().map_err(|_| invalid("invalid replication factor"))?;
+    call.tell_restored(runner.restore(&point, copies).await?)
+}
+
+/// `restore_table(table_name, new_name, backup, as_of, cluster)`
+pub(super) async fn restore_table(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let asked = TableRestore {
+        table: relation(&call.text()?.ok_or_else(|| invalid("table_name cannot be NULL"))?)?,
+        new_name: call.text()?.as_deref().map(relation).transpose()?,
+        point: point(call.text()?, call.any_time()?, call.text()?)?,
+        search_path: call.catalog.search_path.clone(),
+        caller: call.catalog.actor.role,
+    };
+    call.tell_restored(runner.restore_table(&asked).await?)
+}
+
+/// `create_distributed_restore_point(name)`. The function is STRICT, so NULL gives no rows.
+pub(super) async fn create_restore_point(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let Some(name) = call.text()? else { return Ok(texts([])) };
+    if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        return Err(invalid(&format!("the name of a restore point must have 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    let (snapshot, taken) = call.snapshot_to_name(&runner, &name).await?;
+    // A later mark of the same period replaces the snapshot's, so the point lies behind that period. The wait keeps
+    // the caller's next commit out of it.
+    let at = taken.0 + MARK_SPACING_US;
+    tokio::time::sleep(Duration::from_micros((at - clock_us()).clamp(0, MARK_SPACING_US).unsigned_abs())).await;
+    let setting = Command::SetSetting { name: format!("{RESTORE_POINT_PREFIX}{name}"), value: Some(at.to_string()) };
+    call.catalog.change_now(setting).await?;
+
+    let position = text(format!("{:X}/{:X}", snapshot.0 >> 32, snapshot.0 & u64::from(u32::MAX)));
+    let data_nodes = call.catalog.view.data_nodes().map(|node| (text(&node.name), "data_node"));
+    let nodes = [(ScalarValue::Utf8(None), "access_node")].into_iter().chain(data_nodes);
+    let rows = nodes.map(|(name, kind)| record_text(&[name, text(kind), position.clone()]));
+    Ok(texts(rows.collect::<Result<Vec<_>, _>>()?))
+}
+
+impl Call {
+    /// The runner, if the statement may change backups or restore them.
+    pub(super) fn runner(&self) -> Result<Arc<Runner>, SqlError> {
+        self.check_superuser()?;
+        self.check_no_block()?;
+        let backups = self.catalog.backups.as_ref().ok_or_else(|| SqlError::unsupported("backups need a cluster"))?;
+        Ok(Arc::clone(&backups.runner))
+    }
+
+    pub(super) async fn back_up(&self, runner: &Runner, options: &BackupOptions) -> Result<Backup, SqlError> {
+        let Taken { backup, warnings } = runner.backup(options).await?;
+        warnings.into_iter().for_each(|warning| self.environment.tell("WARNING", warning, None));
+        let (name, bytes, sent) = (backup.name(), backup.descriptor.bytes, backup.descriptor.bytes_sent);
+        self.environment.tell("NOTICE", format!("took backup \"{name}\" of {bytes} bytes, {sent} of them new"), None);
+        Ok(backup)
+    }
+
+    async fn snapshot_to_name(&self, runner: &Runner, name: &str) -> Result<(Ts, TimeUs), SqlError> {
+        if runner.locations.backup.is_some() {
+            let options = BackupOptions { name: Some(name.to_owned()), ..BackupOptions::default() };
+            let cut = self.back_up(runner, &options).await?.cut();
+            return Ok((cut.snapshot, cut.time));
+        }
+        let (snapshot, ..) = runner.transactions.snapshot(Instant::now() + SNAPSHOT_WAIT).await?;
+        let message = format!("restore point \"{name}\" has no backup, since backup.url is not configured");
+        let hint = "BEGIN AS OF SYSTEM TIME reads it as long as data.history keeps the rows.";
+        self.environment.tell("WARNING", message, Some(hint));
+        Ok((snapshot, TimeUs(clock_us())))
+    }
+
+    fn tell_restored(&self, Restored { backup, as_of, tables, bytes, notices }: Restored) -> Answer {
+        let as_of = time(as_of).to_array()?;
+        let as_of = meridian_pgtypes::to_text(&SqlType::Timestamptz, &as_of, 0, &self.environment.format);
+        let (as_of, plural) = (as_of.unwrap_or_default(), if tables == 1 { "" } else { "s" });
+        let summary =
+            format!("restored {tables} table{plural} of {bytes} bytes from backup \"{backup}\", as of {as_of}");
+        [summary].into_iter().chain(notices).for_each(|notice| self.environment.tell("NOTICE", notice, None));
+        Ok(nothing())
+    }
+}
+
+fn point(backup: Option<String>, as_of: Option<TimeUs>, cluster: Option<String>) -> Result<Point, SqlError> {
+    if as_of.is_some_and(|time| !time.is_finite()) {
+        return Err(invalid("as_of must be finite"));
+    }
+    let unreadable = |id: &str| {
+        invalid(&format!("invalid cluster id \"{id}\"")).with_hint("meridian_information.backups shows the ids.")
+    };
+    let cluster = cluster.map(|id| id.parse().map_err(|_| unreadable(&id))).transpose()?;
+    Ok(Point { backup, as_of, cluster })
+}
+
+fn relation(written: &str) -> Result<Relation, SqlError> {
+    Name::parse(written).map(|Name { schema, name }| Relation { schema, name })
+}
+
+pub(super) fn invalid(message: &str) -> SqlError {
+    SqlError::new(INVALID_PARAMETER_VALUE, message)
+}

@@ -1,0 +1,88 @@
+//! Backups and restores while they run (R34). Each belongs to a workspace, so it ends with its access node's process.
+
+use crate::catalog::{CatalogObject, Cell, Table};
+use crate::ids::{ChunkId, Ts};
+use crate::time::TimeUs;
+
+/// The setting with the time of the last complete backup's snapshot, in microseconds since 1970.
+pub const LAST_BACKUP: &str = "backup.last";
+/// The setting that changes with each restore of a whole cluster, which may give OIDs to other objects.
+pub const LAST_RESTORE: &str = "restore.last";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    pub kind: TransferKind,
+    /// Number of the backup that is written or read.
+    pub number: u64,
+    /// Name of that backup.
+    pub name: String,
+    pub started: TimeUs,
+    pub progress: TransferProgress,
+    /// While this is set, the catalog forgets no dropped chunks but these, which no capture needs.
+    pub forgettable: Option<Vec<ChunkId>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferKind {
+    Backup,
+    /// The removal of a backup.
+    Removal,
+    Restore,
+    TableRestore,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransferProgress {
+    pub chunks_done: u64,
+    pub chunks: u64,
+    pub bytes_done: u64,
+    /// Bytes to move, as far as they are known.
+    pub bytes: u64,
+}
+
+/// The greatest ids and timestamp in a backup. A cluster that restores it gives out only greater ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Floors {
+    pub timestamp: Ts,
+    pub oid: u32,
+    pub hypertable: u32,
+    pub job: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransferStep {
+    /// A transfer that writes to the store gets a new number, above the one that it names.
+    Begin(Transfer, Floors),
+    /// Also proves that the workspace is still there.
+    Report(TransferProgress),
+    /// Keeps the chunks that are dropped from now on, or releases them.
+    KeepDropped(bool),
+    /// Notes a complete backup, with the time of its snapshot.
+    Complete(TimeUs),
+    /// Creates the tables in the workspace's private schema, without their constraints.
+    AddTables(Vec<Table>),
+    /// Creates chunks with one replica each, and answers their ids. Each cell comes with its time of creation.
+    AddChunks(Vec<(Cell, Option<TimeUs>)>),
+    /// Gives the tables their names and constraints, and creates the other objects.
+    Publish(Vec<CatalogObject>),
+}
+
+impl TransferKind {
+    pub const ALL: [Self; 4] = [Self::Backup, Self::Removal, Self::Restore, Self::TableRestore];
+
+    /// Whether the transfer changes the store. Only one such transfer runs at a time.
+    #[must_use]
+    pub fn writes(self) -> bool {
+        matches!(self, Self::Backup | Self::Removal)
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Removal => "drop",
+            Self::Restore => "restore",
+            Self::TableRestore => "restore table",
+        }
+    }
+}

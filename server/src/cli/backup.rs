@@ -1,0 +1,166 @@
+//! `meridian backup`. `take` and `drop` ask an access node; `list` and `verify` read the stores, without a cluster.
+
+use clap::Subcommand;
+use meridian_proto::transfer::TransferKind;
+use meridian_proto::{Refusal, TimeUs};
+use meridian_store::{Backup, Depth, Store};
+use serde_json::json;
+
+use super::operation::{AccessNode, bar, block_on};
+use super::start::ConfigArgs;
+use super::table::Table;
+use super::{OutputArgs, print_json, print_line};
+use crate::config::locations;
+use crate::failure::Failure;
+
+pub const EXAMPLES: &str = "\
+Examples:
+  meridian backup take --name before-migration
+  meridian backup list --config an1.toml
+  meridian backup verify --full --set backup.url=file:///mnt/backups";
+
+const COLUMNS: [&str; 7] = ["name", "cluster", "as_of", "finished", "chunks", "bytes", "bytes_sent"];
+
+#[derive(Debug, Subcommand)]
+pub enum BackupVerb {
+    /// Take a backup of the whole cluster
+    #[command(after_help = "Example: meridian backup take --name before-migration")]
+    Take {
+        /// A name, with which the backup never expires
+        #[arg(long)]
+        name: Option<String>,
+        /// Share no file with earlier backups
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        node: AccessNode,
+    },
+    /// List the backups at backup.url and restore.url; needs no cluster
+    #[command(after_help = "Example: meridian backup list --set backup.url=file:///mnt/backups")]
+    List {
+        #[command(flatten)]
+        config: Box<ConfigArgs>,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Check that the store has every file of a backup, in its size; needs no cluster
+    #[command(after_help = "Example: meridian backup verify before-migration --full --config an1.toml")]
+    Verify {
+        /// The backup; without it, all
+        #[arg(value_name = "NAME")]
+        backup: Option<String>,
+        /// Also read every byte
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        config: Box<ConfigArgs>,
+    },
+    /// Drop a backup, and free the space that no other one needs
+    #[command(after_help = "Example: meridian backup drop before-migration")]
+    Drop {
+        name: String,
+        #[command(flatten)]
+        node: AccessNode,
+    },
+}
+
+/// The backups in the configured stores. One that is in both stores is found twice, since either copy may be damaged.
+#[derive(Default)]
+struct Found {
+    backups: Vec<(Store, Backup)>,
+    unreadable: Vec<Refusal>,
+}
+
+pub fn run(verb: BackupVerb) -> Result<(), Failure> {
+    match verb {
+        BackupVerb::Take { name, full, node } => {
+            node.call(TransferKind::Backup, "backup_cluster", &[("name", name), ("full", Some(full.to_string()))])
+        }
+        BackupVerb::List { config, output } => block_on(list(&config, output)),
+        BackupVerb::Verify { backup, full, config } => {
+            block_on(verify(&config, backup.as_deref(), if full { Depth::Full } else { Depth::Listing }))
+        }
+        BackupVerb::Drop { name, node } => {
+            node.call(TransferKind::Removal, "drop_backup", &[("name", Some(name.clone()))])?;
+            print_line(&format!("dropped backup \"{name}\""))
+        }
+    }
+}
+
+async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), Failure> {
+    let mut found = Found::read(config).await?;
+    found.backups.dedup_by_key(|(_, backup)| (backup.cluster, backup.number()));
+    let described = found.backups.iter().map(|(_, backup)| describe(backup));
+    if output.json {
+        print_json(&json!({ "backups": Vec::from_iter(described) }))?;
+    } else {
+        let mut table = Table::new(&COLUMNS);
+        let cell = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        described.for_each(|backup| table.push(COLUMNS.iter().map(|column| cell(&backup[column])).collect()));
+        print_line(table.to_string().trim_end())?;
+    }
+    found.check_descriptors()
+}
+
+async fn verify(config: &ConfigArgs, name: Option<&str>, depth: Depth) -> Result<(), Failure> {
+    let mut found = Found::read(config).await?;
+    found.backups.retain(|(_, backup)| name.is_none_or(|name| backup.is_called(name)));
+    let mut flawed = 0;
+    for (store, backup) in &found.backups {
+        let bar = bar(backup.name(), backup.descriptor.bytes, "{bytes} of {total_bytes}");
+        let flaws = store.verify(backup, depth, &|bytes| bar.inc(bytes)).await;
+        let flaws = flaws.unwrap_or_else(|refusal| vec![refusal.to_string()]);
+        bar.finish_and_clear();
+        let verdict = if flaws.is_empty() { "whole" } else { "NOT whole" };
+        print_line(&format!("backup \"{}\" of cluster {} is {verdict}", backup.name(), backup.cluster))?;
+        flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
+        flawed += usize::from(!flaws.is_empty());
+    }
+    found.check_descriptors()?;
+    match (found.backups.len(), name) {
+        (0, Some(name)) => Err(Failure::failed(format!("backup \"{name}\" does not exist"))),
+        (0, None) => Err(Failure::failed("there is no backup")),
+        (all, _) if flawed > 0 => Err(Failure::failed(format!("backups that are not whole: {flawed} of {all}"))),
+        _ => Ok(()),
+    }
+}
+
+impl Found {
+    async fn read(config: &ConfigArgs) -> Result<Self, Failure> {
+        let (locations, mut found) = (locations(&config.settings()?)?, Self::default());
+        if locations.backup.is_none() && locations.restore.is_none() {
+            return Err(Failure::usage("`backup.url` is not configured; give --config, or --set backup.url=URL"));
+        }
+        for url in locations.readable() {
+            let store = locations.open(url).await.map_err(Failure::failed)?;
+            for cluster in store.clusters().await.map_err(Failure::failed)? {
+                let listing = store.backups(cluster).await.map_err(Failure::failed)?;
+                found.backups.extend(listing.backups.into_iter().map(|backup| (store.clone(), backup)));
+                found.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| refusal));
+            }
+        }
+        found.backups.sort_by_key(|(_, backup)| (backup.cut().time, backup.cluster.0, backup.number()));
+        Ok(found)
+    }
+
+    fn check_descriptors(&self) -> Result<(), Failure> {
+        self.unreadable.iter().for_each(|refusal| eprintln!("warning: {refusal}"));
+        match self.unreadable.len() {
+            0 => Ok(()),
+            count => Err(Failure::failed(format!("backups whose descriptors cannot be read: {count}"))),
+        }
+    }
+}
+
+fn describe(backup: &Backup) -> serde_json::Value {
+    json!({
+        "name": backup.name(),
+        "cluster": backup.cluster.to_string(),
+        "number": backup.number(),
+        "as_of": meridian_backup::tell_time(backup.cut().time),
+        "finished": meridian_backup::tell_time(TimeUs(backup.descriptor.finished)),
+        "chunks": backup.descriptor.chunks,
+        "bytes": backup.descriptor.bytes,
+        "bytes_sent": backup.descriptor.bytes_sent,
+    })
+}

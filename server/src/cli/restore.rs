@@ -1,0 +1,43 @@
+//! `meridian restore`: has an empty cluster load a backup.
+
+use clap::Args;
+use meridian_proto::transfer::TransferKind;
+
+use super::operation::AccessNode;
+use crate::failure::Failure;
+
+pub const EXAMPLES: &str = "\
+The cluster's nodes read the backup from their backup.url or restore.url.
+
+Examples:
+  meridian restore
+  meridian restore --backup before-migration --replication-factor 1
+  meridian restore --as-of '2027-01-05 12:02+00' --to postgresql://meridian@10.0.0.1:5433/meridian";
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// The backup; without this and --as-of, the newest one
+    #[arg(long, value_name = "NAME", conflicts_with = "as_of")]
+    backup: Option<String>,
+    /// The point in time; in UTC unless it names a zone
+    #[arg(long, value_name = "TIME")]
+    as_of: Option<String>,
+    /// The cluster that took the backup, if the store has those of several; `meridian backup list` shows the ids
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    /// Copies of each chunk of a hypertable, in place of as many as it had
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    #[command(flatten)]
+    node: AccessNode,
+}
+
+pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    let arguments = [
+        ("backup", args.backup.clone()),
+        ("as_of", args.as_of.clone()),
+        ("cluster", args.cluster.clone()),
+        ("replication_factor", args.replication_factor.map(|factor| factor.to_string())),
+    ];
+    args.node.call(TransferKind::Restore, "restore_cluster", &arguments)
+}

@@ -1,0 +1,142 @@
+//! A backup or restore that cannot succeed says why, and harms neither the cluster nor an older backup.
+
+use super::Folder;
+use crate::common::{Cluster, Node, NodeSpec, SmallDisk, Sql};
+
+pub const ROWS: &str = "SELECT count(*), sum(time) FROM t";
+const BACKUPS: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
+const RUNNING: &str = "SELECT count(*) FROM meridian_information.backup_progress";
+
+pub async fn fill(sql: &Sql) -> String {
+    sql.run("CREATE TABLE t (time int NOT NULL, v float8)").await;
+    sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 5000)").await;
+    sql.run("INSERT INTO t SELECT n, random() FROM generate_series(1, 19999) n").await;
+    sql.one(ROWS).await
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_object_is_named_and_written_again() {
+    let folder = Folder::new();
+    let node = Node::start_with(&folder.flags());
+    let sql = node.connect().await;
+    let expected = fill(&sql).await;
+    sql.run("CALL backup_cluster('damaged')").await;
+    let (path, empty) = (folder.largest_file(), Node::start_with(&folder.flags()));
+    let (name, other) = (path.file_name().unwrap().to_str().unwrap(), empty.connect().await);
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[5000] ^= 1;
+    for damage in [Some(&bytes[..]), Some(&bytes[..8192]), None] {
+        damage.map_or_else(|| std::fs::remove_file(&path), |bytes| std::fs::write(&path, bytes)).unwrap();
+        assert!(!folder.is_sound());
+        let (sqlstate, message) = other.fail("CALL restore_cluster()").await;
+        assert!(sqlstate == "XX001" && message.contains(name), "{sqlstate} {message}");
+        assert_eq!(other.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "0");
+    }
+    sql.run("CALL backup_cluster('whole')").await;
+    other.run("CALL restore_cluster()").await;
+    assert_eq!(other.one(ROWS).await, expected);
+}
+
+#[tokio::test]
+async fn rotten_rows_are_not_backed_up() {
+    let folder = Folder::new();
+    let mut node = Node::start_with(&folder.flags());
+    let sql = node.connect().await;
+    fill(&sql).await;
+    sql.run("CALL backup_cluster('sound')").await;
+    node.kill();
+    let files = crate::common::snapshot(node.folder()).into_iter();
+    for (path, mut bytes) in files.filter(|(path, _)| path.extension().is_some_and(|of| of == "seg")) {
+        bytes[5000] ^= 1;
+        std::fs::write(path, bytes).unwrap();
+    }
+    node.restart();
+    let sql = node.connect().await;
+    assert_eq!(sql.fail("CALL backup_cluster(full => true)").await.0, "XX001");
+    assert_eq!(sql.rows(BACKUPS).await, ["sound"]);
+    assert!(folder.is_sound());
+}
+
+#[tokio::test]
+async fn a_chunk_without_a_live_replica_fails_the_backup() {
+    let folder = Folder::new();
+    let mut cluster = Cluster::start_with(1, 2, &folder.flags());
+    let sql = cluster.connect().await;
+    fill(&sql).await;
+    cluster.data[1].kill();
+    let (sqlstate, message) = sql.fail("CALL backup_cluster('partial')").await;
+    assert!(sqlstate == "57P03" && message.contains("dn2"), "{sqlstate} {message}");
+    assert_eq!(sql.one(RUNNING).await, "0");
+    // A node that comes back in time is waited for.
+    let (_, ()) = tokio::join!(sql.run("CALL backup_cluster('whole')"), async {
+        cluster.connect().await.wait_for(RUNNING, &["1"]).await;
+        cluster.data[1].run();
+    });
+    assert_eq!(sql.rows(BACKUPS).await, ["whole"]);
+    assert!(folder.is_sound());
+}
+
+#[tokio::test]
+async fn a_folder_that_the_nodes_do_not_share_is_noticed() {
+    let (folder, own) = (Folder::new(), Folder::new());
+    let mut cluster = Cluster::start_with(1, 1, &folder.flags());
+    cluster.add_data("dn2", &own.flags());
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    fill(&sql).await;
+    assert_eq!(sql.fail("CALL backup_cluster()").await.0, "58030");
+    std::fs::remove_dir_all(own.folder.path()).unwrap();
+    let (sqlstate, message) = sql.fail("CALL backup_cluster()").await;
+    assert!(sqlstate == "58030" && message.contains("dn2") && message.contains("no such folder"), "{message}");
+    assert!(sql.rows(BACKUPS).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_full_store_keeps_its_backups() {
+    let (disk, folder) = (SmallDisk::new(16), tempfile::tempdir().unwrap());
+    let flags = vec!["--set".to_owned(), format!("backup.url=file://{}", disk.path().display())];
+    let spec = NodeSpec { role: "all", name: "n1".to_owned(), folder: folder.path().join("data"), join: vec![], flags };
+    let mut node = Node::new(spec);
+    node.run_command(disk.command(&node.command()));
+    node.wait_ready();
+    let sql = node.connect().await;
+    let expected = fill(&sql).await;
+    sql.run("CALL backup_cluster('first')").await;
+    disk.fill();
+    sql.run("DELETE FROM t").await;
+    assert_eq!(sql.fail("CALL backup_cluster('second')").await.0, "53100");
+    sql.run("DROP TABLE t").await;
+    sql.run("CALL restore_table('t')").await;
+    assert_eq!(sql.one(ROWS).await, expected);
+    disk.free();
+    sql.run("CALL backup_cluster('second')").await;
+    assert_eq!(sql.rows(BACKUPS).await, ["first", "second"]);
+}
+
+#[tokio::test]
+async fn a_restore_survives_a_data_node_and_leaves_nothing_when_its_access_node_is_killed() {
+    let folder = Folder::new();
+    let source = Node::start_with(&folder.flags());
+    let expected = fill(&source.connect().await).await;
+    source.connect().await.run("CALL backup_cluster()").await;
+    let mut cluster = Cluster::start_with(1, 2, &[&folder.flags()[..], &["--set", "cluster.dead_after=20s"]].concat());
+    let half = "SELECT chunks_done, chunks FROM meridian_information.backup_progress";
+    for kills_access_node in [true, false] {
+        let (sql, watcher) = (cluster.connect().await, cluster.connect().await);
+        cluster.data[1].signal(nix::sys::signal::Signal::SIGSTOP);
+        let (restored, ()) = tokio::join!(sql.try_rows("CALL restore_cluster()"), async {
+            watcher.wait_for(half, &["2|4"]).await;
+            assert_eq!(watcher.fail("SELECT * FROM t").await.0, "42P01");
+            if kills_access_node {
+                cluster.access[0].restart();
+            }
+            cluster.data[1].restart();
+        });
+        assert_eq!(restored.is_err(), kills_access_node, "{restored:?}");
+        cluster.connect().await.wait_for(RUNNING, &["0"]).await;
+    }
+    cluster.kill_all();
+    cluster.run_all();
+    assert_eq!(cluster.connect().await.one(ROWS).await, expected);
+    cluster.assert_no_panic();
+}

@@ -1,0 +1,112 @@
+//! Decides which backups expire, and deletes the objects that no backup names (R36).
+
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_proto::sqlstate::DATA_CORRUPTED;
+use meridian_proto::time::US_PER_DAY;
+use meridian_proto::wire::BackupRoll;
+use meridian_proto::{ClusterId, Refusal, TimeUs};
+use object_store::path::Path;
+
+use crate::backups::{Backup, objects_of};
+use crate::objects::{objects_path, path_of};
+use crate::store::{Store, failure};
+
+/// How long backups without a name are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    pub keep_all: Duration,
+    /// Age up to which the last backup of each day in UTC stays.
+    pub keep_daily: Duration,
+}
+
+/// Objects that no backup names, and that no later one can name.
+#[derive(Debug)]
+pub struct Garbage {
+    cluster: ClusterId,
+    upto: u64,
+    paths: Vec<Path>,
+    late: Vec<u64>,
+    pub bytes: u64,
+}
+
+impl Retention {
+    /// The expired ones among backups in order. The newest one and named ones never expire.
+    pub fn expired(self, backups: &[Backup], now: TimeUs) -> impl Iterator<Item = &Backup> {
+        let day = |backup: &Backup| backup.cut().time.0.div_euclid(US_PER_DAY);
+        let is_expired = move |pair: &&[Backup]| {
+            let age = Duration::from_micros(u64::try_from(now.0.saturating_sub(pair[0].cut().time.0)).unwrap_or(0));
+            let is_daily = day(&pair[0]) != day(&pair[1]) && age <= self.keep_daily;
+            pair[0].descriptor.name.is_empty() && age > self.keep_all && !is_daily
+        };
+        backups.windows(2).filter(is_expired).map(|pair| &pair[0])
+    }
+}
+
+impl Store {
+    /// Finds the garbage among the objects with numbers up to `upto`, and writes the roll of that number. The backup
+    /// `needed` must be among those found. Any failed read ends the search.
+    pub async fn find_garbage(&self, cluster: ClusterId, upto: u64, needed: Option<u64>) -> Result<Garbage, Refusal> {
+        let mut sizes = self.inventory(cluster).await?.sizes;
+        sizes.retain(|path, _| number_of(path).is_some_and(|number| number <= upto));
+        let mut listing = self.backups_below(cluster, upto).await?;
+        if let Some((number, refusal)) = listing.unreadable.pop() {
+            let name = Backup::default_name(number);
+            return Err(failure(refusal.sqlstate(), format!("{refusal}; if this lasts, drop the backup \"{name}\"")));
+        }
+        if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|of| of.number() != *needed)) {
+            return Err(failure(DATA_CORRUPTED, format!("{} does not list backup {needed}", self.url)));
+        }
+        for backup in &listing.backups {
+            let contents = self.contents(backup).await?;
+            for object in contents.images.iter().flat_map(objects_of).chain(&backup.descriptor.contents) {
+                sizes.remove(&path_of(cluster, object));
+            }
+        }
+        // The roll comes before the caller confirms its lease, so every later backup sees it.
+        let roll = BackupRoll { numbers: listing.backups.iter().map(Backup::number).collect() };
+        self.write_roll(cluster, upto, &roll, &listing.rolls).await?;
+        let bytes = sizes.values().sum();
+        Ok(Garbage { cluster, upto, paths: sizes.into_keys().collect(), late: listing.late, bytes })
+    }
+
+    /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.
+    pub async fn delete_garbage(&self, garbage: Garbage) -> Result<(), Refusal> {
+        for number in garbage.late {
+            self.withdraw(garbage.cluster, number).await?;
+        }
+        let folder = objects_path(garbage.cluster);
+        let mut deleted = self.objects.delete_stream(stream::iter(garbage.paths).map(Ok).boxed());
+        while self.request("delete in", &folder, deleted.try_next()).await?.is_some() {}
+        if let Some(root) = &self.folder {
+            let objects = root.join(folder.as_ref());
+            let swept = tokio::task::spawn_blocking(move || sweep(&objects, garbage.upto));
+            // The next collector tries again.
+            let _ = tokio::time::timeout(self.timeout, swept).await;
+        }
+        Ok(())
+    }
+}
+
+fn number_of(object: &Path) -> Option<u64> {
+    object.parts().nth(2)?.as_ref().parse().ok()
+}
+
+/// Removes empty folders, and the half-written files of killed nodes, which no listing shows.
+fn sweep(objects: &std::path::Path, upto: u64) -> std::io::Result<()> {
+    for folder in std::fs::read_dir(objects)? {
+        let folder = folder?;
+        if folder.file_name().to_string_lossy().parse().is_ok_and(|number: u64| number <= upto) {
+            for file in std::fs::read_dir(folder.path())? {
+                let file = file?;
+                if file.file_name().to_string_lossy().contains('#') {
+                    std::fs::remove_file(file.path())?;
+                }
+            }
+            // The call fails unless the folder is empty.
+            let _ = std::fs::remove_dir(folder.path());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! The store of backups: a shared folder or a prefix on S3. Only this crate imports `object_store`.
+//!
+//! A `location` says where a `store` is. `objects` never change, and are checked against their SHA-256 when they are
+//! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes
+//! the objects that no backup names. docs/format/backup.md describes the bytes.
+//!
+//! Modules in order; each uses only those above it.
+
+mod store;
+mod location;
+mod objects;
+mod backups;
+mod verify;
+mod collector;
+#[cfg(test)]
+mod tests;
+
+pub use backups::{BACKUP_FORMAT_VERSION, Backup, Listing, objects_of};
+pub use collector::{Garbage, Retention};
+pub use location::{Credentials, Location, Locations, S3Options, Url};
+pub use objects::{Download, Inventory, Upload};
+pub use store::Store;
+pub use verify::Depth;

@@ -1,0 +1,186 @@
+//! Where a store is, and how to log in there. Both come from a node's configuration, never from SQL or the catalog.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_proto::Refusal;
+use meridian_proto::sqlstate::{IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE};
+use object_store::aws::AmazonS3Builder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ClientOptions, RetryConfig};
+
+use crate::store::{Store, failure};
+
+/// Repetitions of a failed request to S3. With their pauses they take some ten seconds.
+const RETRIES_MAX: usize = 6;
+
+/// The stores that a node knows.
+#[derive(Clone, Debug, Default)]
+pub struct Locations {
+    pub backup: Option<Location>,
+    pub restore: Option<Location>,
+}
+
+/// One of the two keys that name a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Url {
+    Backup,
+    Restore,
+}
+
+#[derive(Clone, Debug)]
+pub struct Location {
+    url: String,
+    backend: Backend,
+    /// Longest wait for one request, which carries at most 8 MiB.
+    timeout: Duration,
+}
+
+#[derive(Clone, Debug)]
+enum Backend {
+    Folder(PathBuf),
+    S3 { bucket: String, prefix: Path, options: S3Options },
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct S3Options {
+    /// Address of a server other than Amazon's, with `http://` or `https://`.
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    pub credentials: Option<Credentials>,
+}
+
+#[derive(Clone)]
+pub enum Credentials {
+    Keys {
+        id: String,
+        secret: String,
+    },
+    /// The role of the machine, from the cloud's metadata service.
+    Instance,
+}
+
+impl Locations {
+    pub async fn open(&self, url: Url) -> Result<Store, Refusal> {
+        let (location, key) = match url {
+            Url::Backup => (&self.backup, "backup.url"),
+            Url::Restore => (&self.restore, "restore.url"),
+        };
+        let missing = || Refusal::Catalog {
+            sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
+            message: format!("{key} is not configured"),
+            hint: Some(format!("Set {key} on every node to the same folder (file:///...) or S3 prefix (s3://...).")),
+        };
+        location.as_ref().ok_or_else(missing)?.open().await
+    }
+
+    /// The stores in which to look for backups. Without any it is the one whose absence should be reported.
+    #[must_use]
+    pub fn readable(&self) -> Vec<Url> {
+        match (&self.backup, &self.restore) {
+            (Some(backup), Some(restore)) if backup.url != restore.url => vec![Url::Backup, Url::Restore],
+            (None, Some(_)) => vec![Url::Restore],
+            _ => vec![Url::Backup],
+        }
+    }
+}
+
+impl Location {
+    /// Reads `file:///folder` or `s3://bucket/prefix`. An error does not repeat the URL, which may hold a password.
+    pub fn parse(url: &str, options: &S3Options, timeout: Duration) -> Result<Self, String> {
+        let backend = match url.split_once("://") {
+            Some(("file", folder)) if folder.starts_with('/') => Backend::Folder(folder.into()),
+            Some(("s3", rest)) => Backend::of_s3(rest, options)?,
+            _ => return Err("expected file:///an/absolute/folder or s3://bucket/prefix".to_owned()),
+        };
+        Ok(Self { url: url.trim_end_matches('/').to_owned(), backend, timeout })
+    }
+
+    /// A folder must exist. If it were created, backups for a share that is not mounted would stay on the node's disk.
+    pub async fn open(&self) -> Result<Store, Refusal> {
+        let location = self.clone();
+        let opening = tokio::task::spawn_blocking(move || location.connect());
+        let reason = match tokio::time::timeout(self.timeout, opening).await {
+            Ok(Ok(Ok(store))) => return Ok(store),
+            Ok(Ok(Err(reason))) => reason,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it does not answer".to_owned(),
+        };
+        Err(failure(IO_ERROR, format!("could not open {}: {reason}", self.url)))
+    }
+
+    fn connect(&self) -> Result<Store, String> {
+        match &self.backend {
+            Backend::Folder(folder) if !folder.is_dir() => Err("there is no such folder".to_owned()),
+            Backend::Folder(folder) => {
+                let files = LocalFileSystem::new_with_prefix(folder).map_err(|error| error.to_string())?;
+                let store = Store::on(Arc::new(files.with_fsync(true)), &self.url, self.timeout);
+                Ok(Store { folder: Some(folder.clone()), ..store })
+            }
+            Backend::S3 { bucket, prefix, options } => self.connect_to_s3(bucket, prefix, options),
+        }
+    }
+
+    fn connect_to_s3(&self, bucket: &str, prefix: &Path, options: &S3Options) -> Result<Store, String> {
+        // The call fails if the process has a provider already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let is_plain = options.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
+        let client = ClientOptions::new().with_allow_http(is_plain).with_timeout(self.timeout);
+        let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: self.timeout / 2, ..Default::default() };
+        let mut s3 = AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(client).with_retry(retry);
+        if let Some(endpoint) = &options.endpoint {
+            s3 = s3.with_endpoint(endpoint);
+        }
+        if let Some(region) = &options.region {
+            s3 = s3.with_region(region);
+        }
+        let mut secrets = Vec::new();
+        if let Some(Credentials::Keys { id, secret }) = &options.credentials {
+            s3 = s3.with_access_key_id(id).with_secret_access_key(secret);
+            secrets = vec![secret.clone(), id.clone()];
+        }
+        let objects = PrefixStore::new(s3.build().map_err(|error| error.to_string())?, prefix.clone());
+        Ok(Store { secrets: secrets.into(), ..Store::on(Arc::new(objects), &self.url, self.timeout) })
+    }
+}
+
+impl Backend {
+    fn of_s3(rest: &str, options: &S3Options) -> Result<Self, String> {
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_name = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+        if bucket.is_empty() || !bucket.chars().all(is_name) || prefix.contains(['?', '@']) {
+            return Err("expected s3://bucket/prefix, without credentials or parameters".to_owned());
+        }
+        // Without keys the client would ask the metadata service by itself.
+        match &options.credentials {
+            Some(Credentials::Keys { id, secret }) if !id.is_empty() && !secret.is_empty() => {}
+            Some(Credentials::Instance) => {}
+            _ => return Err("S3 needs s3.access_key_id and s3.secret_access_key, or s3.instance_role".to_owned()),
+        }
+        let is_address = |endpoint: &str| {
+            reqwest::Url::parse(endpoint).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
+                && !endpoint.contains(['?', '@', ' '])
+        };
+        if !options.endpoint.as_deref().is_none_or(is_address) {
+            return Err("s3.endpoint must be http://host:port or https://host:port, without credentials".to_owned());
+        }
+        if !options.region.as_deref().is_none_or(|region| region.chars().all(is_name)) {
+            return Err("s3.region must be a name like eu-central-1".to_owned());
+        }
+        let prefix = Path::parse(prefix).map_err(|_| "the prefix has an empty part or a forbidden letter")?;
+        Ok(Self::S3 { bucket: bucket.to_owned(), prefix, options: options.clone() })
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Keys { .. } => "Keys",
+            Self::Instance => "Instance",
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! An open store. Each request has a time limit, and each failure becomes an error for users, without credentials.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use meridian_proto::Refusal;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FILE};
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore};
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Store {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) url: Arc<str>,
+    /// The root, if the store is a folder.
+    pub(crate) folder: Option<PathBuf>,
+    /// Texts that no message may contain. S3 repeats the key's id in some of its errors.
+    pub(crate) secrets: Arc<[String]>,
+    pub(crate) timeout: Duration,
+}
+
+impl Store {
+    /// A store on any backend, such as a faulty one of a test.
+    #[must_use]
+    pub fn on(objects: Arc<dyn ObjectStore>, url: &str, timeout: Duration) -> Self {
+        Self { objects, url: url.into(), folder: None, secrets: Arc::default(), timeout }
+    }
+
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Runs one request. `verb` says what is done with the path.
+    pub(crate) async fn request<T>(
+        &self,
+        verb: &str,
+        path: &Path,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, Refusal> {
+        let (sqlstate, reason) = match tokio::time::timeout(self.timeout, request).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(error)) => (sqlstate_of(&error), self.without_secrets(explain(&error))),
+            Err(_) => (IO_ERROR, format!("no answer within {} s", self.timeout.as_secs_f32())),
+        };
+        Err(failure(sqlstate, format!("could not {verb} {}/{path}: {reason}", self.url)))
+    }
+
+    /// Calls `each` for all objects below a path.
+    pub(crate) async fn list(&self, below: &Path, mut each: impl FnMut(ObjectMeta)) -> Result<(), Refusal> {
+        let mut listed = self.objects.list(Some(below));
+        while let Some(object) = self.request("list", below, listed.try_next()).await? {
+            each(object);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn damage(&self, path: &Path, reason: &str) -> Refusal {
+        failure(DATA_CORRUPTED, format!("{}/{path} is damaged: {reason}", self.url))
+    }
+
+    fn without_secrets(&self, text: String) -> String {
+        self.secrets.iter().fold(text, |text, secret| text.replace(secret, "***"))
+    }
+}
+
+/// A failure of the store says nothing about a node or a replica, so it is no refusal that nodes act on.
+pub(crate) fn failure(sqlstate: &str, message: String) -> Refusal {
+    Refusal::Statement { sqlstate: sqlstate.to_owned(), message }
+}
+
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(Some(error as &dyn Error), |error| (*error).source())
+}
+
+fn sqlstate_of(error: &object_store::Error) -> &'static str {
+    use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+    let mut kinds = causes(error).filter_map(|cause| cause.downcast_ref().map(std::io::Error::kind));
+    match error {
+        object_store::Error::NotFound { .. } => UNDEFINED_FILE,
+        _ if kinds.any(|kind| matches!(kind, StorageFull | QuotaExceeded)) => DISK_FULL,
+        _ => IO_ERROR,
+    }
+}
+
+/// The error with its deepest cause, which an HTTP client leaves out of its own text.
+fn explain(error: &object_store::Error) -> String {
+    if let object_store::Error::NotFound { .. } = error {
+        return "it does not exist".to_owned();
+    }
+    let (text, cause) = (error.to_string(), causes(error).last().map(ToString::to_string).unwrap_or_default());
+    if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+}

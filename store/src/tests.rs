@@ -1,0 +1,9 @@
+//! The store on a folder and in memory. `faulty` is a backend that fails, and `runners` a simulation on it.
+
+mod faulty;
+mod samples;
+
+mod backups;
+mod locations;
+mod objects;
+mod runners;

@@ -1,0 +1,93 @@
+//! Objects come back as they were written, or give an error.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::wire::StoredObject;
+use tempfile::TempDir;
+
+use super::faulty::{Fault, Faulty, TIMEOUT};
+use super::samples::CLUSTER;
+use crate::objects::path_of;
+use crate::{Location, S3Options, Store};
+
+const PART: usize = 8 << 20;
+
+async fn in_folder() -> (TempDir, Store) {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let store = Location::parse(&url, &S3Options::default(), TIMEOUT).unwrap().open().await.unwrap();
+    (folder, store)
+}
+
+fn file_of(folder: &TempDir, object: &StoredObject) -> PathBuf {
+    folder.path().join(path_of(CLUSTER, object).as_ref())
+}
+
+/// Bytes whose period divides no part, so that swapped parts would show.
+fn pattern(length: usize) -> Bytes {
+    Bytes::from((0..251).collect::<Vec<u8>>().repeat(length / 251 + 1)).slice(..length)
+}
+
+#[tokio::test]
+async fn objects_of_any_size_are_read_back() {
+    let (_folder, store) = in_folder().await;
+    for length in [0, 1, PART, PART + 1, 2 * PART] {
+        let (bytes, mut upload) = (pattern(length), store.upload(CLUSTER, 1).unwrap());
+        upload.write(bytes.slice(..length / 3)).await.unwrap();
+        upload.write(bytes.slice(length / 3..)).await.unwrap();
+        let object = upload.finish().await.unwrap();
+        assert_eq!(object.bytes, length as u64);
+        assert!(store.inventory(CLUSTER).await.unwrap().has(&object), "{length}");
+        assert!(store.read(CLUSTER, &object).await.unwrap() == bytes.to_vec(), "{length}");
+    }
+    assert_eq!(store.clusters().await.unwrap(), [CLUSTER]);
+}
+
+#[tokio::test]
+async fn an_unfinished_object_does_not_exist() {
+    let (_folder, store) = in_folder().await;
+    let mut upload = store.upload(CLUSTER, 1).unwrap();
+    upload.write(pattern(PART + 1)).await.unwrap();
+    assert!(store.inventory(CLUSTER).await.unwrap().sizes.is_empty());
+}
+
+#[tokio::test]
+async fn the_last_part_of_a_damaged_object_never_comes() {
+    let (folder, store) = in_folder().await;
+    let object = store.write(CLUSTER, 1, pattern(PART + 1)).await.unwrap();
+    let mut damaged = pattern(PART + 1).to_vec();
+    damaged[5] ^= 1;
+    std::fs::write(file_of(&folder, &object), damaged).unwrap();
+    let mut download = store.download(CLUSTER, &object);
+    assert_eq!(download.next().await.unwrap().map(|part| part.len()), Some(PART));
+    assert_eq!(download.next().await.unwrap_err().sqlstate(), DATA_CORRUPTED);
+}
+
+#[tokio::test]
+async fn an_object_that_is_cut_off_or_missing_gives_an_error() {
+    let (folder, store) = in_folder().await;
+    let object = store.write(CLUSTER, 1, pattern(100)).await.unwrap();
+    for length in [99, 0] {
+        std::fs::write(file_of(&folder, &object), pattern(length)).unwrap();
+        let refusal = store.read(CLUSTER, &object).await.unwrap_err();
+        assert_eq!(refusal.sqlstate(), DATA_CORRUPTED);
+        assert!(refusal.to_string().ends_with(&format!("it has {length} bytes, not 100")), "{refusal}");
+    }
+    std::fs::remove_file(file_of(&folder, &object)).unwrap();
+    assert_eq!(store.read(CLUSTER, &object).await.unwrap_err().sqlstate(), UNDEFINED_FILE);
+}
+
+#[tokio::test]
+async fn failures_have_their_codes_and_no_secrets() {
+    let faulty = Faulty::default();
+    let store = Store { secrets: vec!["hunter2".to_owned(), "AKIATEST".to_owned()].into(), ..faulty.store() };
+    faulty.set_faults(&[Fault::Full], 1);
+    assert_eq!(store.write(CLUSTER, 1, pattern(1)).await.unwrap_err().sqlstate(), DISK_FULL);
+    faulty.set_faults(&[Fault::LostAnswer], 1);
+    for refusal in [store.write(CLUSTER, 1, pattern(1)).await.unwrap_err(), store.backups(CLUSTER).await.unwrap_err()] {
+        assert_eq!(refusal.sqlstate(), IO_ERROR);
+        assert!(refusal.to_string().ends_with("the key *** with the secret *** got no answer"), "{refusal}");
+    }
+}

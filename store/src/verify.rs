@@ -1,0 +1,56 @@
+//! Checks that a backup is whole, without a cluster.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_proto::Refusal;
+use meridian_proto::sqlstate::DATA_CORRUPTED;
+use meridian_proto::wire::StoredObject;
+
+use crate::backups::{Backup, objects_of};
+use crate::store::Store;
+
+/// Objects that are read at a time, each with a part of 8 MiB in memory.
+const READS_MAX: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Names and sizes.
+    Listing,
+    /// Every byte.
+    Full,
+}
+
+impl Store {
+    /// Returns a sentence for each object that is missing or damaged. `advance` is told the sizes of checked objects.
+    ///
+    /// # Errors
+    /// When the store or the backup's list of objects cannot be read.
+    pub async fn verify(
+        &self,
+        backup: &Backup,
+        depth: Depth,
+        advance: &(dyn Fn(u64) + Sync),
+    ) -> Result<Vec<String>, Refusal> {
+        let (contents, inventory) = (self.contents(backup).await?, &self.inventory(backup.cluster).await?);
+        let checks = contents.images.iter().flat_map(objects_of).map(|object| async move {
+            let flaw = match inventory.flaw(object) {
+                None if depth == Depth::Full => self.damage_of(backup, object).await?,
+                flaw => flaw,
+            };
+            advance(object.bytes);
+            Ok::<_, Refusal>(Vec::from_iter(flaw))
+        });
+        stream::iter(checks).buffered(READS_MAX).try_concat().await
+    }
+
+    async fn damage_of(&self, backup: &Backup, object: &StoredObject) -> Result<Option<String>, Refusal> {
+        let mut download = self.download(backup.cluster, object);
+        loop {
+            match download.next().await {
+                Ok(Some(_)) => {}
+                Ok(None) => return Ok(None),
+                Err(refusal) if refusal.sqlstate() == DATA_CORRUPTED => return Ok(Some(refusal.to_string())),
+                Err(refusal) => return Err(refusal),
+            }
+        }
+    }
+}
