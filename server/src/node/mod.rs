@@ -40,6 +40,9 @@ use ports::{Ports, local_address};
 /// Stack of every thread. Plans are processed recursively: 2000 operators x 5 KiB = 10 MiB. Unused stack takes no
 /// memory.
 const STACK_BYTES: usize = 32 << 20;
+/// Time after which an idle thread for blocking calls ends. Such threads take turns at running statements, and each
+/// then keeps some MiB of stack. With tokio's ten seconds, the dozens that read a backup's folder would never end.
+const IDLE_THREAD_TIME: Duration = Duration::from_millis(250);
 /// Time that the runtime's tasks have to end.
 const RUNTIME_END_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -94,6 +97,7 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("meridian")
         .thread_stack_size(STACK_BYTES)
+        .thread_keep_alive(IDLE_THREAD_TIME)
         .on_thread_start(scheduling::take_short_turns)
         .enable_all()
         .build()
