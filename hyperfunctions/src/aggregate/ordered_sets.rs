@@ -180,6 +180,21 @@ impl Gathered {
         Ok(if values.is_empty() { new_empty_array(&self.value_type) } else { concat(&values)? })
     }
 
+    /// Floats, of which those next to a fraction of the way are in their sorted places. That takes linear time.
+    fn near(&self, fraction: f64) -> ArrayRef {
+        let parts: Vec<&[f64]> = self.values.iter().map(|of| &of.as_primitive::<Float64Type>().values()[..]).collect();
+        let mut values = parts.concat();
+        let order = |a: &f64, b: &f64| if self.is_descending { b.total_cmp(a) } else { a.total_cmp(b) };
+        // Both kinds of percentile read only the value at this place and the next one.
+        let place = (fraction * values.len().saturating_sub(1) as f64) as usize;
+        if !values.is_empty()
+            && let (_, _, later @ [_, ..]) = values.select_nth_unstable_by(place, order)
+        {
+            later.select_nth_unstable_by(0, order);
+        }
+        Arc::new(Float64Array::from(values))
+    }
+
     fn sorted(&self) -> Result<ArrayRef> {
         let values = self.all()?;
         let options = SortOptions { descending: self.is_descending, nulls_first: false };
@@ -213,6 +228,11 @@ impl Accumulator for Gathered {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
+        if let (Some(ScalarValue::Float64(Some(fraction @ 0.0..=1.0))), DataType::Float64) =
+            (&self.fraction, &self.value_type)
+        {
+            return ScalarValue::try_from_array(&percentiles(self.kind, &self.near(*fraction), &[Some(*fraction)])?, 0);
+        }
         let sorted = self.sorted()?;
         let Some(fraction) = &self.fraction else { return mode(&sorted, &self.value_type) };
         match fraction {
