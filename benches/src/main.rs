@@ -225,6 +225,8 @@ enum Command {
         #[command(flatten)]
         server: Server,
     },
+    /// Prints the 22 templates of TPC-H's queries as JSON, for peers/joins.py.
+    TpchQueries,
     /// Prints the rows as CSV.
     Generate {
         #[command(flatten)]
@@ -373,6 +375,10 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Time { server } => {
             let statements: Vec<String> = serde_json::from_reader(std::io::stdin().lock())?;
             println!("{}", serde_json::to_string(&queries::times(&server.url, &statements)?)?);
+        }
+        Command::TpchQueries => {
+            let templates: Vec<_> = (1..).map_while(tpchgen::q_and_a::queries::query).collect();
+            println!("{}", serde_json::to_string(&templates)?);
         }
         Command::Generate { shape } => generate(shape.workload())?,
     }

@@ -163,3 +163,11 @@ fn an_idle_node_is_measured() {
     assert!(value(&idle, "first start until SQL answers") > 0.0);
     assert!(value(&idle, "idle resident memory") > 1.0);
 }
+
+#[test]
+fn the_queries_of_tpch_are_printed() {
+    let output = Command::new(env!("CARGO_BIN_EXE_bench")).arg("tpch-queries").output().unwrap();
+    let templates: Vec<String> = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(templates.len(), 22);
+    assert!(templates[0].contains("lineitem"));
+}
