@@ -9,6 +9,7 @@ use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::transfer::{Floors, TransferKind};
 use meridian_proto::{Refusal, RoleId, TableId};
@@ -159,13 +160,13 @@ impl<'a> Adoption<'a> {
         let (stored, view): (Vec<_>, _) = (self.objects().collect(), self.view);
         for column in &mut self.table.schema.columns {
             let oids = match &mut column.modifier {
-                Some(Modifier::Enum(oid)) => vec![oid],
-                Some(Modifier::Domain { oid, enum_oid, .. }) => [oid].into_iter().chain(enum_oid).collect(),
+                Some(Modifier::UserType(oid)) => vec![oid],
+                Some(Modifier::Domain { oid, type_oid, .. }) => [oid].into_iter().chain(type_oid).collect(),
                 _ => continue,
             };
             for oid in oids {
                 let Some(old) = stored.iter().find(|object| object.oid == *oid & !ARRAY_OID_BIT) else { continue };
-                let Some(fitting) = namesake(view, old).filter(|now| holds_values_of(&now.kind, &old.kind)) else {
+                let Some(fitting) = namesake(view, old).filter(|now| holds_values_of(now, old, view, &stored)) else {
                     let message = format!("type \"{}\" of column \"{}\" is gone or has changed", old.name, column.name);
                     return Err(with_hint(UNDEFINED_OBJECT, message, "Create the type as it was.".to_owned()));
                 };
@@ -342,16 +343,27 @@ fn mentions(text: &str, name: &str) -> bool {
         .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + name.len()..].starts_with(is_part))
 }
 
-fn holds_values_of(now: &ObjectKind, old: &ObjectKind) -> bool {
-    match (now, old) {
-        (ObjectKind::Enum(now), ObjectKind::Enum(old)) => old.iter().all(|label| now.contains(label)),
-        (ObjectKind::Domain(now), ObjectKind::Domain(old)) => {
-            now.value.type_name() == old.value.type_name()
-                && (old.value.not_null || !now.value.not_null)
-                && now.checks.iter().all(|check| old.checks.iter().any(|of| of.kind == check.kind))
+/// Whether a type of this cluster takes all values of one among the `stored` objects of a backup.
+fn holds_values_of(now: &Object, old: &Object, view: &CatalogView, stored: &[&Object]) -> bool {
+    let is_alike = |(now, old): (&Column, &Column)| {
+        let used_now = view.objects().find(|of| Some(of.oid) == now.user_type());
+        now.type_name() == old.type_name()
+            && match (used_now, stored.iter().find(|of| Some(of.oid) == old.user_type())) {
+                (Some(now), Some(old)) => holds_values_of(now, old, view, stored),
+                (now, old) => now.is_none() && old.is_none(),
+            }
+    };
+    now.parts().iter().zip(old.parts()).all(is_alike)
+        && match (&now.kind, &old.kind) {
+            // Values that are stored by position lack only the attributes that were added since.
+            (ObjectKind::Composite(now), ObjectKind::Composite(old)) => now.len() >= old.len(),
+            (ObjectKind::Enum(now), ObjectKind::Enum(old)) => old.iter().all(|label| now.contains(label)),
+            (ObjectKind::Domain(now), ObjectKind::Domain(old)) => {
+                (old.value.not_null || !now.value.not_null)
+                    && now.checks.iter().all(|check| old.checks.iter().any(|of| of.kind == check.kind))
+            }
+            _ => false,
         }
-        _ => false,
-    }
 }
 
 /// Whether a DEFAULT is nothing but the call that a serial or identity column has.

@@ -4,10 +4,11 @@
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
-use arrow::array::BinaryArray;
 use arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, LargeBinaryArray, StringArray};
+use arrow::array::{BinaryArray, ListArray};
 use arrow::datatypes::{
-    DataType, Decimal128Type, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
+    DataType, Decimal128Type, Field, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType,
+    IntervalUnit,
 };
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
@@ -93,6 +94,12 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             let keys = values.as_binary::<i64>().iter().map(|value| value.map(numeric::key));
             Arc::new(keys.collect::<LargeBinaryArray>())
         }
+        (DataType::List(_), SqlType::Array(element)) => {
+            let lists = values.as_list::<i32>();
+            let elements = canonical(lists.values(), element);
+            let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
+            Arc::new(ListArray::new(item, lists.offsets().clone(), elements, lists.nulls().cloned()))
+        }
         _ => Arc::clone(values),
     }
 }
@@ -122,6 +129,18 @@ pub fn with_short_numbers(jsonb: &str) -> Option<String> {
         at += 1;
     }
     (copied > 0).then(|| short + &jsonb[copied..])
+}
+
+/// Whether values of a type that are equal in SQL always have the same bytes.
+#[must_use]
+pub fn has_one_spelling(sql_type: &SqlType) -> bool {
+    use SqlType::{Float4, Float8, Interval, Json, Jsonb, Numeric};
+    match sql_type {
+        Float4 | Float8 | Interval | Json | Jsonb | Numeric(None) | SqlType::Packed(Packed::NumRange) => false,
+        SqlType::Array(element) => has_one_spelling(element),
+        SqlType::Record(record) => record.fields.iter().all(|field| has_one_spelling(&field.sql_type)),
+        _ => true,
+    }
 }
 
 #[cfg(test)]

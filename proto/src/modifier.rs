@@ -9,14 +9,14 @@ use arrow::datatypes::{Field, IntervalMonthDayNano};
 
 use crate::packed::Packed;
 use crate::time::POSTGRES_EPOCH_US;
+pub use crate::types::ARRAY_OID_BIT;
 use crate::types::{NUMERIC_DIGITS_MAX, SQL_TYPE_KEY, SqlType};
 
 /// Key of the Arrow field metadata that holds a type modifier.
 pub const MODIFIER_KEY: &str = "meridian.modifier";
 /// Key of the Arrow field metadata that holds the OID of a column's domain.
 pub const DOMAIN_KEY: &str = "meridian.domain";
-/// The bit by which the OID of an enum type's arrays differs from the type's own. No allocated OID is that high.
-pub const ARRAY_OID_BIT: u32 = 1 << 30;
+
 /// Most bytes of a name.
 pub const NAME_BYTES_MAX: usize = 63;
 /// Most digits of a second's fraction.
@@ -38,8 +38,9 @@ const HEADER: i32 = 4;
 pub enum Modifier {
     /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
-    /// Labels of an enum type. The OID is that of the column's type, so for arrays it has [`ARRAY_OID_BIT`].
-    Enum(u32),
+    /// Labels of an enum type, or texts of a composite type. The OID is that of the column's type, so for arrays it has
+    /// [`ARRAY_OID_BIT`].
+    UserType(u32),
     /// Texts of the type `name`.
     Name,
     /// Limits that no decimal of 128 bits has.
@@ -47,11 +48,12 @@ pub enum Modifier {
         precision: u16,
         scale: i16,
     },
-    /// A domain. The other fields tell the modifier of its base type, which [`Self::base`] returns.
+    /// A domain, or with [`ARRAY_OID_BIT`] an array of one. The other fields tell the modifier of its base type,
+    /// which [`Self::base`] returns.
     Domain {
         oid: u32,
         typmod: Option<i32>,
-        enum_oid: Option<u32>,
+        type_oid: Option<u32>,
     },
     Interval {
         fields: Option<Fields>,
@@ -148,7 +150,7 @@ impl Modifier {
     #[must_use]
     pub fn of_domain(oid: u32, base: Option<Self>) -> Self {
         let typmod = base.map(Self::typmod).filter(|typmod| *typmod >= 0);
-        Self::Domain { oid, typmod, enum_oid: base.and_then(Self::enum_oid) }
+        Self::Domain { oid, typmod, type_oid: base.and_then(Self::type_oid) }
     }
 
     /// The modifier of a numeric; `None` if a decimal holds its values.
@@ -174,7 +176,7 @@ impl Modifier {
     pub fn typmod(self) -> i32 {
         match self {
             Self::Digits(digits) => digits.into(),
-            Self::Enum(oid) => oid.cast_signed(),
+            Self::UserType(oid) => oid.cast_signed(),
             Self::Name => NAME_OID,
             Self::Numeric { precision, scale } => {
                 ((i32::from(precision) << 16) | (i32::from(scale) & SCALE_BITS)) + HEADER
@@ -196,12 +198,13 @@ impl Modifier {
                 let (precision, scale) = numeric_limits(typmod);
                 Self::of_numeric(precision, scale)
             }
-            SqlType::Array(element) if **element == SqlType::Text => Self::of_typmod(element, typmod),
+            SqlType::Array(element) if element.stored() == SqlType::Text => Self::of_typmod(&SqlType::Text, typmod),
+            SqlType::Record(_) => Self::of_typmod(&SqlType::Text, typmod),
             SqlType::Text if typmod == NAME_OID => Some(Self::Name),
             SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time | SqlType::Packed(Packed::Timetz) => {
                 digits(typmod).map(Self::Digits)
             }
-            SqlType::Text => u32::try_from(typmod).ok().filter(|oid| *oid >= crate::FIRST_OID).map(Self::Enum),
+            SqlType::Text => u32::try_from(typmod).ok().filter(|oid| *oid >= crate::FIRST_OID).map(Self::UserType),
             SqlType::Interval => {
                 let (bits, rest) = (typmod >> 16, typmod & ALL_DIGITS);
                 let found = FIELDS.iter().find(|(.., known)| *known == bits).map(|(fields, ..)| *fields);
@@ -220,7 +223,7 @@ impl Modifier {
     pub fn type_name(self, sql_type: &SqlType) -> String {
         let name = sql_type.to_string();
         match self {
-            Self::Enum(_) => name,
+            Self::UserType(_) => name,
             Self::Name => name.replace("text", "name"),
             Self::Numeric { precision, scale } => format!("{name}({precision},{scale})"),
             Self::Domain { .. } => self.base(sql_type).map_or(name, |base| base.type_name(sql_type)),
@@ -257,12 +260,12 @@ impl Modifier {
         Self::of_typmod(&SqlType::of_field(field)?, typmod)
     }
 
-    /// OID of the enum type, or of its arrays.
+    /// OID of the enum or composite type, or of its arrays.
     #[must_use]
-    pub fn enum_oid(self) -> Option<u32> {
+    pub fn type_oid(self) -> Option<u32> {
         match self {
-            Self::Enum(oid) => Some(oid),
-            Self::Domain { enum_oid, .. } => enum_oid,
+            Self::UserType(oid) => Some(oid),
+            Self::Domain { type_oid, .. } => type_oid,
             _ => None,
         }
     }

@@ -1,5 +1,5 @@
-//! Objects of SQL schemas other than tables: sequences, views, enum types, domains, routines, triggers, schemas and
-//! comments.
+//! Objects of SQL schemas other than tables: sequences, views, enum and composite types, domains, routines, triggers,
+//! schemas and comments.
 
 use crate::constraint::Constraint;
 use crate::continuous::Continuous;
@@ -28,6 +28,8 @@ pub enum ObjectKind {
     /// An enum type, with its labels in order.
     Enum(Vec<String>),
     Domain(Box<Domain>),
+    /// A composite type, with its attributes in order.
+    Composite(Vec<Column>),
     /// A function or procedure. The object's name includes the types of the inputs, as in `f(integer)`.
     Routine(StoredRoutine),
     /// The object lies in its table's schema, and its name includes the table's id.
@@ -124,6 +126,21 @@ pub struct SequenceRange {
 }
 
 impl Object {
+    /// The base type of a domain, or the attributes of a composite type.
+    #[must_use]
+    pub fn parts(&self) -> &[Column] {
+        match &self.kind {
+            ObjectKind::Domain(domain) => std::slice::from_ref(&domain.value),
+            ObjectKind::Composite(attributes) => attributes,
+            _ => &[],
+        }
+    }
+
+    #[must_use]
+    pub fn is_type(&self) -> bool {
+        matches!(self.kind, ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_))
+    }
+
     /// The table with which the object is moved and dropped.
     #[must_use]
     pub fn owning_table(&self) -> Option<TableId> {

@@ -44,10 +44,10 @@ impl Column {
         self.modifier?.domain_oid()
     }
 
-    /// OID of the domain or enum that the column's values have as their type, or as that of their elements.
+    /// OID of the user's type that the column's values have, or their elements.
     #[must_use]
     pub fn user_type(&self) -> Option<u32> {
-        self.domain_oid().or_else(|| Some(self.modifier?.enum_oid()? & !ARRAY_OID_BIT))
+        self.domain_oid().or_else(|| self.modifier?.type_oid()).map(|oid| oid & !ARRAY_OID_BIT)
     }
 
     /// Whether an open transaction has dropped the column. Hidden columns stand behind all others.

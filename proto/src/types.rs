@@ -18,6 +18,7 @@
 //! | json | Utf8 | as it was written |
 //! | inet, cidr, timetz, ranges | Binary | as [`crate::packed`] writes them |
 //! | T[] | List(T) | one dimension |
+//! | composite types | Utf8 | PostgreSQL's text form under the default settings |
 
 use std::fmt;
 use std::sync::Arc;
@@ -53,7 +54,36 @@ pub enum SqlType {
     Json,
     Packed(Packed),
     Array(Box<SqlType>),
+    /// A composite type, which only gateways know. Columns of the catalog have [`Self::stored`] in its place.
+    Record(Arc<RecordType>),
 }
+
+/// A composite type, or the row type of a relation, with the types of its fields resolved.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct RecordType {
+    /// 0 for the row type of a relation.
+    pub oid: u32,
+    pub namespace: String,
+    pub name: String,
+    /// The name as `format_type` returns it.
+    pub shown: String,
+    pub fields: Vec<RecordField>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct RecordField {
+    pub name: String,
+    pub sql_type: SqlType,
+    /// OID of the declared type, which may be a domain or an enum that is held as `sql_type`.
+    pub oid: u32,
+    /// The name of a declared type that a user has created, with its schema.
+    pub path: Option<String>,
+    /// The modifier of the type or of its domain's base type, as the catalog stores it.
+    pub typmod: Option<i32>,
+}
+
+/// The bit by which the OID of the arrays of a user's type differs from the type's own. No allocated OID is that high.
+pub const ARRAY_OID_BIT: u32 = 1 << 30;
 
 /// Key of the Arrow field metadata with the name of the SQL type, for Arrow types that several SQL types share.
 pub const SQL_TYPE_KEY: &str = "meridian.type";
@@ -84,7 +114,9 @@ impl SqlType {
             Self::Numeric(Some((precision, scale))) => {
                 DataType::Decimal128((*precision).min(NUMERIC_DIGITS_MAX), *scale)
             }
-            Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Jsonb | Self::Json => DataType::Utf8,
+            Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Jsonb | Self::Json | Self::Record(_) => {
+                DataType::Utf8
+            }
             Self::Timestamptz => DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from(UTC))),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
             Self::Date => DataType::Date32,
@@ -99,7 +131,29 @@ impl SqlType {
     /// An Arrow field of this type, with the SQL type in its metadata.
     #[must_use]
     pub fn field(&self, name: &str, nullable: bool) -> Field {
-        Field::new(name, self.arrow(), nullable).with_metadata([(SQL_TYPE_KEY, self.to_string())])
+        Field::new(name, self.arrow(), nullable).with_metadata([(SQL_TYPE_KEY, self.stored().to_string())])
+    }
+
+    /// The type by which tables and views hold such values.
+    #[must_use]
+    pub fn stored(&self) -> Self {
+        match self {
+            Self::Record(_) => Self::Text,
+            Self::Array(element) => Self::Array(Box::new(element.stored())),
+            other => other.clone(),
+        }
+    }
+
+    /// The reverse of [`Self::stored`].
+    #[must_use]
+    pub fn with_record(&self, record: Arc<RecordType>) -> Self {
+        if let Self::Array(_) = self { Self::Array(Box::new(Self::Record(record))) } else { Self::Record(record) }
+    }
+
+    /// The composite type of the values, or of the elements of arrays.
+    #[must_use]
+    pub fn record(&self) -> Option<&Arc<RecordType>> {
+        if let Self::Record(record) = self.innermost() { Some(record) } else { None }
     }
 
     /// The SQL type of an Arrow field: the one in its metadata, or else the natural one of its Arrow type.
@@ -176,13 +230,16 @@ impl SqlType {
             Self::Jsonb => 3802,
             Self::Json => 114,
             Self::Packed(packed) => packed.oid(),
+            Self::Record(record) if record.oid == 0 => Self::Text.oid(),
+            Self::Record(record) => record.oid,
             Self::Array(element) => match **element {
+                Self::Record(ref record) if record.oid != 0 => record.oid | ARRAY_OID_BIT,
                 Self::Bool => 1000,
                 Self::Bytea => 1001,
                 Self::Int8 => 1016,
                 Self::Int2 => 1005,
                 Self::Int4 => 1007,
-                Self::Text | Self::Array(_) => 1009,
+                Self::Text | Self::Array(_) | Self::Record(_) => 1009,
                 Self::Float4 => 1021,
                 Self::Float8 => 1022,
                 Self::Char(_) => 1014,
@@ -285,7 +342,7 @@ impl SqlType {
         match self {
             Self::Numeric(None) => STORED_NUMERIC.to_owned(),
             Self::Array(element) => format!("{}[]", element.stored_name()),
-            other => other.to_string(),
+            other => other.stored().to_string(),
         }
     }
 
@@ -355,6 +412,7 @@ impl fmt::Display for SqlType {
             Self::Jsonb => f.write_str("jsonb"),
             Self::Json => f.write_str("json"),
             Self::Packed(packed) => f.write_str(packed.name()),
+            Self::Record(record) => f.write_str(&record.shown),
             Self::Array(element) => write!(f, "{element}[]"),
         }
     }

@@ -242,7 +242,12 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Time => "time",
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
-        SqlType::Packed(Packed::NumRange) | SqlType::Interval | SqlType::Jsonb | SqlType::Json | SqlType::Array(_) => {
+        SqlType::Packed(Packed::NumRange)
+        | SqlType::Interval
+        | SqlType::Jsonb
+        | SqlType::Json
+        | SqlType::Array(_)
+        | SqlType::Record(_) => {
             return None;
         }
         SqlType::Packed(_) => "packed",

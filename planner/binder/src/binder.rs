@@ -14,6 +14,7 @@ mod keyword_calls;
 mod conditions;
 mod choices;
 mod containers;
+mod assignments;
 mod subqueries;
 mod aggregates;
 mod windows;

@@ -32,6 +32,11 @@ pub fn context_of(from: &Type, to: &Type) -> Option<Context> {
         (_, Type::Array(element)) if from.element().is_some() => {
             return context_of(from.innermost(), element.innermost());
         }
+        (Type::Record(from), Type::Record(to))
+            if from.composite.as_ref().zip(to.composite.as_ref()).is_some_and(|(from, to)| from.oid != to.oid) =>
+        {
+            return None;
+        }
         (Type::Record(from), Type::Record(to)) => return of_fields(&from.fields, &to.fields),
         (from, to) if from.is_string() && to.is_string() => {
             if *from == crate::types::NAME && *to != Text {
@@ -73,6 +78,8 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
         // These are held as texts, and clients get their parameters described as texts.
         (Type::Enum(_) | Catalog(CatalogType::Void), Type::Text) => Context::Implicit,
         (Type::Text | Type::Varchar, Type::Enum(_)) => Context::Assignment,
+        // Routines hold the rows of tables, such as NEW, as texts.
+        (Type::Text, Type::Record(row)) if row.name.is_some() && row.composite.is_none() => Context::Implicit,
         // The functions that return json now returned jsonb.
         (Type::Json, Type::Jsonb) => Context::Implicit,
         (Type::Json, to) if *to == Bool || is_number(to) => Context::Explicit,
@@ -139,6 +146,16 @@ fn common_of(first: &Type, next: &Type) -> Option<Type> {
         (known, Type::Unknown) | (Type::Unknown, known) => Some(known.clone()),
         _ if first == next => Some(first.clone()),
         (Type::Array(first), Type::Array(next)) => common_of(first, next).map(Type::array),
+        (Type::Record(_), Type::Record(_))
+            if let Some(named) = [first, next].into_iter().find(|of| of.composite().is_some()) =>
+        {
+            [first, next].iter().all(|of| is_implicit(of, named)).then(|| named.without_lengths()).or_else(|| {
+                // Two records are compared by the common types of their fields, unless both have a type of their own.
+                let anonymous =
+                    |of: &Type| if let Type::Record(of) = of { Type::record(of.fields.clone()) } else { of.clone() };
+                first.composite().xor(next.composite()).and_then(|_| common_of(&anonymous(first), &anonymous(next)))
+            })
+        }
         (Type::Record(first), Type::Record(next)) if first.fields.len() == next.fields.len() => {
             let of_pair = |(a, b): (&Field, &Field)| Some(Field::new(&a.name, common_of(&a.of, &b.of)?));
             first.fields.iter().zip(&next.fields).map(of_pair).collect::<Option<_>>().map(Type::record)

@@ -20,6 +20,8 @@ pub trait Catalog {
     /// A domain, and its base type.
     fn domain(&self, name: &Name) -> Option<(Arc<DomainType>, Field)>;
 
+    fn domain_by_oid(&self, oid: u32) -> Option<(Arc<DomainType>, Field)>;
+
     /// The functions and procedures of this name that users have created.
     fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>>;
 

@@ -17,7 +17,7 @@ use meridian_proto::packed::Packed;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
-use meridian_proto::types::SQL_TYPE_KEY;
+use meridian_proto::types::{RecordField, RecordType, SQL_TYPE_KEY};
 
 use crate::Result;
 
@@ -76,9 +76,11 @@ pub struct Field {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// The relation whose row type this is; `None` for the type `record`.
+    /// The composite type, or the relation whose row type this is; `None` for the type `record`.
     pub name: Option<Name>,
     pub fields: Vec<Field>,
+    /// The form in which tables and results hold the values of a composite type.
+    pub composite: Option<Arc<RecordType>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -110,6 +112,14 @@ pub struct DomainType {
     pub not_null: bool,
     /// Name and condition of each CHECK constraint, in the order in which they are tested.
     pub checks: Vec<(String, String)>,
+    /// The way from a checked value to its parts that have the domain; empty if the value itself has it.
+    pub path: Vec<Part>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Elements,
+    Field(usize),
 }
 
 /// The domains of a statement's catalog.
@@ -140,7 +150,48 @@ impl Type {
 
     #[must_use]
     pub fn record(fields: Vec<Field>) -> Self {
-        Self::Record(Arc::new(Record { name: None, fields }))
+        Self::Record(Arc::new(Record { name: None, fields, composite: None }))
+    }
+
+    /// A composite type or the row type of a relation. Fields whose enum types `enums` lacks are texts.
+    #[must_use]
+    pub fn of_composite(of: &Arc<RecordType>, enums: &Enums) -> Self {
+        let field = |field: &RecordField| {
+            let modifier = field.typmod.and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod));
+            let held = modifier.into_iter().fold(field.sql_type.field(&field.name, true), |held, of| of.mark(held));
+            match (field.sql_type.record(), &field.sql_type) {
+                (Some(inner), SqlType::Array(_)) => Field::new(&field.name, Self::of_composite(inner, enums).array()),
+                (Some(inner), _) => Field::new(&field.name, Self::of_composite(inner, enums)),
+                (None, _) => Field::of_arrow(&held, |oid| enums.by_oid(oid).cloned().map(Self::Enum)),
+            }
+        };
+        let name = Some(Name { schema: Some(of.namespace.clone()), name: of.name.clone() });
+        let composite = (of.oid != 0).then(|| Arc::clone(of));
+        Self::Record(Arc::new(Record { name, fields: of.fields.iter().map(field).collect(), composite }))
+    }
+
+    /// The composite type of the values, or of the elements of arrays.
+    #[must_use]
+    pub fn composite(&self) -> Option<&Arc<RecordType>> {
+        if let Self::Record(record) = self.innermost() { record.composite.as_ref() } else { None }
+    }
+
+    /// The type with no limit on the length of any field. A cast would cut a text that an assignment must refuse.
+    #[must_use]
+    pub fn without_lengths(&self) -> Self {
+        let field = |field: &Field| Field {
+            name: field.name.clone(),
+            of: field.of.without_lengths(),
+            typmod: field.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_))),
+        };
+        match self {
+            Self::Array(element) => element.without_lengths().array(),
+            Self::Record(record) => Self::Record(Arc::new(Record {
+                fields: record.fields.iter().map(field).collect(),
+                ..Record::clone(record)
+            })),
+            other => other.clone(),
+        }
     }
 
     /// The type of the elements of an array, or of one of the catalogs' vectors.
@@ -238,6 +289,7 @@ impl Type {
             SqlType::Jsonb => Self::Jsonb,
             SqlType::Json => Self::Json,
             SqlType::Packed(of) => Self::Packed(*of),
+            SqlType::Record(of) => Self::of_composite(of, &Enums::default()),
             SqlType::Array(element) => {
                 let (element, typmod) = Self::of_sql(element);
                 return (element.array(), typmod);
@@ -288,6 +340,7 @@ impl Type {
             (Self::Jsonb, _) => SqlType::Jsonb,
             (Self::Json, _) => SqlType::Json,
             (Self::Packed(of), _) => SqlType::Packed(*of),
+            (Self::Record(record), _) if let Some(of) = &record.composite => SqlType::Record(Arc::clone(of)),
             (Self::Array(element), _) => SqlType::Array(Box::new(element.sql_type(typmod))),
             (Self::Catalog(of), _) if !of.is_written_out() && of.arrow() == DataType::UInt32 => SqlType::Int8,
             _ => SqlType::Text,
@@ -340,8 +393,7 @@ impl Type {
 
 /// The Arrow type of records with these fields. Names stay with the [`Type`].
 pub fn record_of(fields: impl IntoIterator<Item = DataType>) -> DataType {
-    let field = |(place, of): (usize, DataType)| ArrowField::new(format!("c{place}"), of, true);
-    DataType::Struct(fields.into_iter().enumerate().map(field).collect())
+    DataType::Struct(meridian_pgtypes::builder::record_fields(fields))
 }
 
 impl fmt::Display for Type {
@@ -352,6 +404,7 @@ impl fmt::Display for Type {
             Self::Catalog(of) => f.write_str(of.name()),
             Self::Enum(of) => f.write_str(&of.shown()),
             Self::Array(element) => write!(f, "{}[]", element.innermost()),
+            Self::Record(record) if let Some(of) = &record.composite => f.write_str(&of.shown),
             Self::Record(record) => match &record.name {
                 Some(name) => f.write_str(&quote_identifier(&name.name)),
                 None => f.write_str("record"),
@@ -369,12 +422,12 @@ impl Field {
     }
 
     /// The column that an Arrow field describes by its metadata.
-    pub fn of_arrow(field: &ArrowField, enum_of: impl FnOnce(u32) -> Option<Arc<EnumType>>) -> Self {
+    pub fn of_arrow(field: &ArrowField, user_type: impl FnOnce(u32) -> Option<Type>) -> Self {
         let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), Modifier::of_field(field)) {
             (Some(of), ..) if of.arrow() == *field.data_type() => (Type::of_catalog(of), None),
-            (_, _, Some(Modifier::Enum(oid))) => {
-                let label = enum_of(oid & !ARRAY_OID_BIT).map_or(Type::Text, Type::Enum);
-                (if oid & ARRAY_OID_BIT == 0 { label } else { label.array() }, None)
+            (_, _, Some(Modifier::UserType(oid))) => {
+                let of = user_type(oid & !ARRAY_OID_BIT).unwrap_or(Type::Text);
+                (if oid & ARRAY_OID_BIT == 0 { of } else { of.array() }, None)
             }
             (_, Some(of), Some(modifier)) => (Type::of_sql(&of).0, Some(Typmod::Modifier(modifier))),
             (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => Type::of_sql(&of),

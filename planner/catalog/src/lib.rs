@@ -11,6 +11,7 @@ pub mod statement_catalog;
 mod access;
 mod past;
 pub mod new_objects;
+mod composites;
 pub mod continuous;
 mod virtual_table;
 pub mod routines;

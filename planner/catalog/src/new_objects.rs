@@ -19,6 +19,11 @@ use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
+/// Types of PostgreSQL that no column can have.
+const MISSING_TYPES: &str = "box circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr \
+    macaddr8 money nummultirange oid path pg_lsn point polygon regproc regtype tid tsmultirange \
+    tstzmultirange xid xml";
+
 impl StatementCatalog {
     pub fn schema(&self, name: &str) -> Option<Arc<Object>> {
         self.objects().into_iter().find(|object| object.kind == ObjectKind::Schema && object.name == name)
@@ -70,13 +75,41 @@ impl StatementCatalog {
         let object = self.object(name);
         column.modifier = Some(match object.as_ref().map(|object| (object.oid, &object.kind)) {
             _ if is_name => Modifier::Name,
-            Some((oid, ObjectKind::Enum(_))) => Modifier::Enum(if is_array { oid | ARRAY_OID_BIT } else { oid }),
-            Some((_, ObjectKind::Domain(_))) if is_array => {
-                return Err(SqlError::unsupported("arrays of domains are not supported"));
+            Some((oid, ObjectKind::Enum(_) | ObjectKind::Composite(_))) => {
+                Modifier::UserType(if is_array { oid | ARRAY_OID_BIT } else { oid })
+            }
+            Some((oid, ObjectKind::Domain(domain))) if is_array => {
+                let base = match (&domain.value.sql_type, domain.value.base_modifier()) {
+                    (SqlType::Text, Some(Modifier::UserType(oid))) => Some(Modifier::UserType(oid | ARRAY_OID_BIT)),
+                    (SqlType::Array(_), _) => {
+                        return Err(SqlError::unsupported("arrays of a domain over an array are not supported"));
+                    }
+                    (_, base @ (None | Some(Modifier::Name))) => base,
+                    _ => {
+                        return Err(SqlError::unsupported(format!(
+                            "arrays of type {} are not supported",
+                            domain.value.type_name()
+                        )));
+                    }
+                };
+                column.sql_type = SqlType::Array(Box::new(domain.value.sql_type.clone()));
+                Modifier::of_domain(oid | ARRAY_OID_BIT, base)
             }
             Some((oid, ObjectKind::Domain(domain))) => {
                 column.sql_type = domain.value.sql_type.clone();
                 Modifier::of_domain(oid, domain.value.base_modifier())
+            }
+            _ if self.resolve(name).is_some() => {
+                return Err(SqlError::unsupported(format!(
+                    "the row type of table \"{}\" is not supported for columns",
+                    name.name
+                ))
+                .with_hint("Create a composite type."));
+            }
+            _ if name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
+                && MISSING_TYPES.split(' ').any(|of| of == name.name) =>
+            {
+                return Err(SqlError::unsupported(format!("type {} is not supported for columns", name.name)));
             }
             _ => return Err(unknown_type(&name.name)),
         });
@@ -104,7 +137,17 @@ impl StatementCatalog {
             }
         }
         checks[inherited..].sort();
-        Some(DomainType { oid: object.oid, namespace, name, is_visible, lineage, value, not_null, checks })
+        Some(DomainType {
+            oid: object.oid,
+            namespace,
+            name,
+            is_visible,
+            lineage,
+            value,
+            not_null,
+            checks,
+            path: Vec::new(),
+        })
     }
 }
 

@@ -1,11 +1,8 @@
 //! What a transaction `AS OF SYSTEM TIME` may read (R33). The catalog has only today's definitions, so they must be
 //! those of the mark. The past has deleted rows, so only a table's owner sees it.
 
-use std::sync::Arc;
-
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, SNAPSHOT_TOO_OLD};
 use meridian_proto::workspace::workspace_of;
@@ -33,12 +30,12 @@ impl StatementCatalog {
             return Err(SqlError::new(SNAPSHOT_TOO_OLD, message)
                 .with_hint("Choose a later time, or get the table from a backup with restore_table()."));
         }
-        let has_type = |of: &&Arc<Object>| {
-            table.schema.columns.iter().any(|column| {
-                column.modifier.and_then(Modifier::enum_oid).is_some_and(|oid| oid & !ARRAY_OID_BIT == of.oid)
-            })
-        };
-        self.view.objects().filter(has_type).try_for_each(|of| self.check_past_object(of))
+        table
+            .schema
+            .columns
+            .iter()
+            .flat_map(|column| self.types_within(column))
+            .try_for_each(|of| self.check_past_object(&of))
     }
 
     pub(crate) fn check_past_object(&self, object: &Object) -> Result<(), SqlError> {
@@ -50,7 +47,7 @@ impl StatementCatalog {
             }
             ObjectKind::View(_) => ("view", "created or altered", hint),
             ObjectKind::Routine(_) => ("routine", "created or altered", hint),
-            ObjectKind::Enum(_) => {
+            ObjectKind::Enum(_) | ObjectKind::Composite(_) => {
                 ("type", "altered", "Choose a later time, or get the table from a backup with restore_table().")
             }
             ObjectKind::Domain(_) | ObjectKind::Sequence(_) | ObjectKind::Schema | ObjectKind::Trigger(_) => {

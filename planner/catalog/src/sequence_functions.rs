@@ -20,6 +20,7 @@ use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     NUMERIC_VALUE_OUT_OF_RANGE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
+use meridian_proto::workspace::workspace_of;
 
 use crate::statement_catalog::StatementCatalog;
 
@@ -109,10 +110,7 @@ impl ScalarUDFImpl for SequenceFunction {
 impl SequenceFunction {
     fn run(&self, arguments: &[ArrayRef], rows: usize) -> Result<ArrayRef, SqlError> {
         let (sequences, session) = (&self.environment.sequences, self.environment.pid);
-        // `read_only` alone does not tell, since it also holds within a function that a column's default calls.
-        if self.catalog.overlay.past.is_some() && matches!(self.function, Function::Next | Function::Set) {
-            self.environment.check_may_write(&self.name)?;
-        }
+
         match self.function {
             Function::Next => {
                 // Almost always, all rows use the same sequence. Then their values are reserved together.
@@ -156,6 +154,18 @@ impl SequenceFunction {
         if is_one { self.named(names, 0) } else { Ok(None) }
     }
 
+    fn check(&self, sequence: &Object) -> Result<(), SqlError> {
+        self.catalog.check_sequence(sequence, self.function.privileges())?;
+        let overlay = &self.catalog.overlay;
+        // A read-only transaction may change a temporary sequence, unless it reads the past.
+        let is_exempt =
+            overlay.has_writing_caller || (overlay.past.is_none() && workspace_of(&sequence.namespace).is_some());
+        if is_exempt || matches!(self.function, Function::Current | Function::Last) {
+            return Ok(());
+        }
+        self.environment.check_may_write(&self.name)
+    }
+
     /// The sequence with this name or oid.
     fn named(&self, names: &ArrayRef, row: usize) -> Result<Option<Object>, SqlError> {
         if names.is_null(row) {
@@ -167,7 +177,7 @@ impl SequenceFunction {
             let missing = || SqlError::new(UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
             let found = self.catalog.objects().into_iter().find(|object| i64::from(object.oid) == oid);
             let object = found.ok_or_else(missing)?;
-            self.catalog.check_sequence(&object, self.function.privileges())?;
+            self.check(&object)?;
             return Ok(Some(Object::clone(&object)));
         }
         let names = cast(names, &DataType::Utf8)?;
@@ -176,7 +186,7 @@ impl SequenceFunction {
         if !matches!(object.kind, ObjectKind::Sequence(_)) {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", name.name)));
         }
-        self.catalog.check_sequence(&object, self.function.privileges())?;
+        self.check(&object)?;
         Ok(Some(Object::clone(&object)))
     }
 

@@ -57,6 +57,8 @@ pub struct Overlay {
     pub host: Option<Arc<dyn Any + Send + Sync>>,
     /// Number of triggers within which the statement runs.
     pub trigger_depth: i32,
+    /// Whether the statement runs in a function that may only read, while its transaction may write.
+    pub has_writing_caller: bool,
     /// The data node to whose chunks `distributed_exec` limits the hypertables.
     pub node: Option<NodeId>,
     pub past: Option<Past>,

@@ -2,6 +2,7 @@
 
 pub mod session;
 pub(crate) mod advisory;
+mod array_assign;
 pub(crate) mod closure;
 pub mod convert;
 pub(crate) mod domains;
@@ -31,7 +32,7 @@ use meridian_hyperfunctions::properties::{Properties, stated_by};
 
 /// The kernels of this crate that are found by their names, and are the same for all statements.
 pub(crate) fn all() -> Vec<Arc<ScalarUDF>> {
-    vec![Arc::new(like_escape::like_escape())]
+    vec![Arc::new(like_escape::like_escape()), Arc::new(array_assign::array_assign())]
 }
 
 /// Simplifies an expression over the columns of `schema`. One without columns and volatile calls becomes a literal.

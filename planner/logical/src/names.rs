@@ -38,7 +38,10 @@ impl<'a> Names<'a> {
     }
 
     pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> Field {
-        Field::of_arrow(field, |oid| self.enums().by_oid(oid).cloned())
+        Field::of_arrow(field, |oid| match self.enums().by_oid(oid) {
+            Some(of) => Some(Type::Enum(Arc::clone(of))),
+            None => self.relations().objects().composite(oid).map(|of| Type::of_composite(&of, self.enums())),
+        })
     }
 
     fn find(&self, name: &Name) -> Result<Found<'_>, SqlError> {
@@ -71,15 +74,22 @@ impl Catalog for Names<'_> {
         if let Some(of) = self.enums().by_name(name) {
             return Some(Type::Enum(Arc::clone(of)));
         }
+        if let Some(of) = self.relations().objects().composite_named(name) {
+            return Some(Type::of_composite(&of, self.enums()));
+        }
         let (name, fields) = match self.find(name).ok()? {
             Found::Table(table) => (table.name, table.columns),
             Found::View(view) => (view.name, view.columns),
         };
-        Some(Type::Record(Arc::new(Record { name: Some(name), fields })))
+        Some(Type::Record(Arc::new(Record { name: Some(name), fields, composite: None })))
     }
 
     fn domain(&self, name: &Name) -> Option<(Arc<DomainType>, Field)> {
-        let domain = Arc::clone(self.relations().objects().domains().by_name(name)?);
+        self.domain_by_oid(self.relations().objects().domains().by_name(name)?.oid)
+    }
+
+    fn domain_by_oid(&self, oid: u32) -> Option<(Arc<DomainType>, Field)> {
+        let domain = Arc::clone(self.relations().objects().domains().by_oid(oid)?);
         let base = self.field(&domain.value.field());
         Some((domain, base))
     }

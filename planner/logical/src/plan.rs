@@ -19,6 +19,7 @@ use meridian_planner_binder::tree::Query;
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_proto::SqlType;
+use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::schema::Column;
 
 use crate::expansion::{check_casts, check_size};
@@ -88,7 +89,7 @@ impl<'a> Planning<'a> {
     #[must_use]
     pub fn with_types(self, known: &[Option<SqlType>]) -> Self {
         let parameter = |known: &Option<SqlType>| match known.as_ref().map(|of| Type::of_sql(of).0) {
-            Some(of) if !of.is_string() => Parameter::Typed(of),
+            Some(of) if !of.is_string() && of.composite().is_none() => Parameter::Typed(of),
             _ => Parameter::Open,
         };
         self.with(known.iter().map(parameter).collect(), true)
@@ -114,6 +115,13 @@ impl<'a> Planning<'a> {
 
     pub fn domains(&self) -> Domains {
         self.relations.objects().domains()
+    }
+
+    /// The type by which a column's values are read from clients. The catalog has texts for a composite type.
+    pub fn type_of(&self, column: &Column) -> SqlType {
+        let oid = column.modifier.and_then(Modifier::type_oid);
+        let composite = oid.and_then(|oid| self.relations.objects().composite(oid & !ARRAY_OID_BIT));
+        composite.map_or_else(|| column.sql_type.clone(), |of| column.sql_type.with_record(of))
     }
 
     /// The types that the parameters have got so far.

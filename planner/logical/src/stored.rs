@@ -3,12 +3,15 @@
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::binder::{Given, Purpose};
 use meridian_planner_binder::print::{Naming, Style, column_types, print, time_constants};
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::Query;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::INVALID_OBJECT_DEFINITION;
 
 use crate::plan::{Assignment, Planning};
 
@@ -32,13 +35,24 @@ impl Planning<'_> {
         replace_literals(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
     }
 
-    /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table.
+    /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table. That of a key or a
+    /// generated column must not depend on the session.
     pub fn value_with_fixed_times(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
         let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
         let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
         let columns = self.fields_of(to);
         let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
         let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
+        let refusal = match to.clause {
+            Clause::Generation => Some("generation expression is not immutable"),
+            Clause::IndexExpression => Some("functions in index expression must be marked IMMUTABLE"),
+            _ => None,
+        };
+        if let Some(message) =
+            refusal.filter(|_| query.targets.iter().any(|value| value.volatility() != Volatility::Immutable))
+        {
+            return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        }
         replace_literals(text, &time_constants(&query))
     }
 }

@@ -8,8 +8,9 @@ use meridian_proto::packed::Packed;
 
 use crate::builder::{from_binary, from_text};
 use crate::copy::{CopyDecoder, CopyEncoder, CopyError, CopyFormat, CopyHeader, CopyOptions};
-use crate::encoder::{Encoder, to_text};
+use crate::encoder::Encoder;
 use crate::format::Format;
+use crate::records::to_text;
 
 /// The time that `now` stands for: 2023-11-14 22:13:20 UTC.
 const NOW_US: i64 = 1_700_000_000_000_000;

@@ -6,28 +6,30 @@ use std::sync::Arc;
 use arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, FixedSizeBinaryBuilder, Float32Builder,
     Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, LargeBinaryBuilder,
-    ListArray, StringBuilder, Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
+    ListArray, StringBuilder, StructArray, Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
 };
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
-use arrow::datatypes::{DataType, IntervalMonthDayNano};
+use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::{Fields as IntervalFields, Modifier};
 use meridian_proto::packed::Packed;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US, US_PER_DAY};
+use meridian_proto::types::{RecordField, RecordType};
 
 use crate::calendar::{
     DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_INFINITY, TIMESTAMP_MAX_US, TIMESTAMP_MIN_US,
     TIMESTAMP_NEG_INFINITY,
 };
 use crate::datetime::{self, DayCache};
+use crate::encoder::pack;
 use crate::error::ValueError;
 use crate::format::Format;
 use crate::types::integer::exact;
 use crate::types::numeric::Limits;
-use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, string, uuid};
+use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, record, string, uuid};
 use crate::types::{network, range};
 
 /// Collects the values of one column. After an error the builder must be dropped.
@@ -61,6 +63,15 @@ enum Values {
     Json(StringBuilder),
     Packed(BinaryBuilder, Packed),
     Array(Box<ArrayValues>),
+    Record(Box<RecordValues>),
+}
+
+struct RecordValues {
+    of: Arc<RecordType>,
+    fields: Vec<ColumnBuilder>,
+    is_valid: Vec<bool>,
+    /// Whether a text may lack its last fields, as a packed one does.
+    may_be_short: bool,
 }
 
 struct ArrayValues {
@@ -79,6 +90,10 @@ const TEXT_BYTES: usize = 8;
 impl ColumnBuilder {
     #[must_use]
     pub fn new(sql_type: &SqlType, capacity: usize) -> Self {
+        Self::of(sql_type, capacity, false)
+    }
+
+    pub(crate) fn of(sql_type: &SqlType, capacity: usize, may_be_short: bool) -> Self {
         let text = || StringBuilder::with_capacity(capacity, capacity * TEXT_BYTES);
         let timestamp = || TimestampMicrosecondBuilder::with_capacity(capacity).with_data_type(sql_type.arrow());
         let values = match sql_type {
@@ -106,10 +121,23 @@ impl ColumnBuilder {
             SqlType::Bytea => Values::Bytea(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES)),
             SqlType::Jsonb => Values::Jsonb(text()),
             SqlType::Json => Values::Json(text()),
+            SqlType::Record(of) => {
+                let field = |field: &RecordField| {
+                    let modifier = field.typmod.and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod));
+                    Self::of(&field.sql_type, capacity, may_be_short).with_modifier(modifier)
+                };
+                let fields = of.fields.iter().map(field).collect();
+                Values::Record(Box::new(RecordValues {
+                    of: Arc::clone(of),
+                    fields,
+                    is_valid: Vec::new(),
+                    may_be_short,
+                }))
+            }
             SqlType::Packed(of) => Values::Packed(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES), *of),
             SqlType::Array(element_type) => Values::Array(Box::new(ArrayValues {
                 element_type: (**element_type).clone(),
-                elements: Self::new(element_type, capacity),
+                elements: Self::of(element_type, capacity, may_be_short),
                 ends: Vec::with_capacity(capacity),
                 is_valid: Vec::with_capacity(capacity),
             })),
@@ -184,7 +212,7 @@ impl ColumnBuilder {
             Values::Time(builder) => builder.append_value(datetime::parse_time(text, format)?),
             Values::Interval(builder, modifier) => {
                 let text = String::from_utf8_lossy(text);
-                let text = modifier.map_or(Cow::Borrowed(&*text), |modifier| modifier.with_unit(&text));
+                let text = modifier.map_or(Cow::Borrowed(&*text), |modifier| spelled_out(modifier, &text));
                 builder.append_value(datetime::parse_interval(&text)?);
             }
             Values::Uuid(builder) => append_uuid(builder, uuid::parse(text)?)?,
@@ -203,6 +231,11 @@ impl ColumnBuilder {
                 }
                 values.finish_array(true)?;
                 self.byte_count = values.byte_count();
+            }
+            Values::Record(values) => {
+                let texts = record::parse(text, values.fields.len(), values.may_be_short)?;
+                self.byte_count += text.len();
+                values.push(texts, |field, text| field.push_text(&text, format))?;
             }
             _ => debug_assert!(false, "the common types are read above"),
         }
@@ -241,6 +274,10 @@ impl ColumnBuilder {
             Values::Jsonb(builder) => append_text(builder, &jsonb::parse_binary(bytes)?, &mut self.byte_count)?,
             Values::Json(builder) => append_text(builder, jsonb::check(bytes)?, &mut self.byte_count)?,
             Values::Packed(builder, of) => append_bytes(builder, &packed_of_binary(*of, bytes)?, &mut self.byte_count)?,
+            Values::Record(values) => {
+                self.byte_count += bytes.len();
+                values.push(record::parse_binary(bytes, &values.of.fields)?, Self::push_binary)?;
+            }
             Values::Array(values) => {
                 for element in array::parse_binary(bytes, values.element_type.oid())? {
                     match element {
@@ -275,6 +312,10 @@ impl ColumnBuilder {
             Values::Interval(builder, _) => builder.append_null(),
             Values::Uuid(builder) => builder.append_null(),
             Values::Bytea(builder) | Values::Packed(builder, _) => builder.append_null(),
+            Values::Record(values) => {
+                values.fields.iter_mut().for_each(Self::push_null);
+                values.is_valid.push(false);
+            }
             // Finishing an array with `false` adds no elements, so it cannot fail.
             Values::Array(values) => drop(values.finish_array(false)),
         }
@@ -302,6 +343,7 @@ impl ColumnBuilder {
             Values::Uuid(builder) => builder.len(),
             Values::Bytea(builder) | Values::Packed(builder, _) => builder.len(),
             Values::Array(values) => values.ends.len(),
+            Values::Record(values) => values.is_valid.len(),
         }
     }
 
@@ -320,6 +362,18 @@ impl ColumnBuilder {
     /// Returns the array of all values so far, and empties the builder.
     #[must_use]
     pub fn finish(&mut self) -> ArrayRef {
+        let values = self.finish_unpacked();
+        match &self.values {
+            Values::Record(records) => pack(&SqlType::Record(Arc::clone(&records.of)), &values),
+            Values::Array(arrays) if arrays.element_type.record().is_some() => {
+                pack(&SqlType::Array(Box::new(arrays.element_type.clone())), &values)
+            }
+            _ => values,
+        }
+    }
+
+    /// Like [`Self::finish`], with structs for records.
+    pub(crate) fn finish_unpacked(&mut self) -> ArrayRef {
         self.byte_count = 0;
         match &mut self.values {
             Values::Bool(builder) => Arc::new(builder.finish()),
@@ -340,6 +394,7 @@ impl ColumnBuilder {
             Values::Uuid(builder) => Arc::new(builder.finish()),
             Values::Bytea(builder) | Values::Packed(builder, _) => Arc::new(builder.finish()),
             Values::Array(values) => Arc::new(values.finish()),
+            Values::Record(values) => Arc::new(values.finish()),
         }
     }
 }
@@ -358,14 +413,44 @@ impl ArrayValues {
     }
 
     fn finish(&mut self) -> ListArray {
-        let DataType::List(field) = SqlType::Array(Box::new(self.element_type.clone())).arrow() else {
-            unreachable!("an array type is held in lists")
-        };
+        let elements = self.elements.finish_unpacked();
+        let field = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
         let offsets: Vec<i32> = std::iter::once(0).chain(self.ends.drain(..)).collect();
         let is_valid = std::mem::take(&mut self.is_valid);
         let nulls = is_valid.contains(&false).then(|| NullBuffer::new(BooleanBuffer::from(is_valid)));
-        ListArray::new(field, OffsetBuffer::new(offsets.into()), self.elements.finish(), nulls)
+        ListArray::new(field, OffsetBuffer::new(offsets.into()), elements, nulls)
     }
+}
+
+impl RecordValues {
+    fn push<T>(
+        &mut self,
+        values: Vec<Option<T>>,
+        read: impl Fn(&mut ColumnBuilder, T) -> Result<(), ValueError>,
+    ) -> Result<(), ValueError> {
+        for (field, value) in self.fields.iter_mut().zip(values) {
+            match value {
+                Some(value) => read(field, value)?,
+                None => field.push_null(),
+            }
+        }
+        self.is_valid.push(true);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> StructArray {
+        let columns: Vec<ArrayRef> = self.fields.iter_mut().map(ColumnBuilder::finish_unpacked).collect();
+        let nulls = NullBuffer::from(std::mem::take(&mut self.is_valid));
+        if columns.is_empty() {
+            return StructArray::new_empty_fields(nulls.len(), Some(nulls));
+        }
+        StructArray::new(record_fields(columns.iter().map(|column| column.data_type().clone())), columns, Some(nulls))
+    }
+}
+
+/// The fields of the structs that hold records. Their names tell only the position.
+pub fn record_fields(types: impl IntoIterator<Item = DataType>) -> Fields {
+    types.into_iter().enumerate().map(|(place, of)| Field::new(format!("c{place}"), of, true)).collect()
 }
 
 #[inline]
@@ -390,6 +475,19 @@ fn append_bytes(builder: &mut BinaryBuilder, bytes: &[u8], byte_count: &mut usiz
 fn append_uuid(builder: &mut FixedSizeBinaryBuilder, value: [u8; 16]) -> Result<(), ValueError> {
     // Appending fails only for a wrong length.
     builder.append_value(value).map_err(|_| ValueError::binary_length(value.len(), 16))
+}
+
+/// The text of an interval with the units that its type implies: that of a bare number, and those of `2:03`.
+#[must_use]
+pub fn spelled_out(modifier: Modifier, text: &str) -> Cow<'_, str> {
+    let is_short = text.matches(':').count() == 1 && !text.contains('.');
+    match (modifier, text.split_once(':')) {
+        (Modifier::Interval { fields: Some(IntervalFields::MinuteToSecond), .. }, Some((before, _))) if is_short => {
+            let (days, time) = text.split_at(before.trim_end_matches(|digit: char| digit.is_ascii_digit()).len());
+            Cow::Owned(format!("{days}0:{time}"))
+        }
+        _ => modifier.with_unit(text),
+    }
 }
 
 fn too_large() -> ValueError {

@@ -18,8 +18,9 @@ pub mod format;
 mod types;
 mod datetime;
 
-pub mod builder;
 pub mod encoder;
+pub mod builder;
+pub mod records;
 
 pub mod data_row;
 
@@ -33,10 +34,12 @@ pub use builder::{ColumnBuilder, from_binary, from_text};
 pub use data_row::{ColumnWriter, DataRowWriter};
 pub use date_style::DateStyle;
 pub use datetime::parse_interval;
-pub use encoder::{Encoder, to_text};
+pub use encoder::Encoder;
 pub use encoding::Encoding;
 pub use error::ValueError;
 pub use format::{ByteaOutput, Format};
 pub use meridian_proto::zone::TimeZone;
+pub use records::to_text;
 pub use types::numeric::rescale as rescale_numeric;
+pub use types::record::parse as split_record;
 pub use types::string::fit_length;

@@ -42,6 +42,7 @@ pub fn rows_like(
         let is_written_freely = match table.schema.columns[*position].sql_type {
             SqlType::Jsonb => has_numbers(),
             SqlType::Packed(Packed::NumRange) => true,
+            ref arrays @ SqlType::Array(_) => !meridian_proto::key_hash::has_one_spelling(arrays),
             _ => false,
         };
         if !is_written_freely {

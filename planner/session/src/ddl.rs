@@ -6,6 +6,7 @@ pub(crate) mod alter_column;
 mod dependents;
 mod definitions;
 mod domains;
+mod composites;
 mod objects;
 mod continuous;
 mod alter_table;

@@ -13,6 +13,7 @@ pub(crate) mod bound_rows;
 pub(crate) mod insert_run;
 mod insert_batch;
 mod locking;
+mod decisions;
 mod merge;
 mod writable_ctes;
 pub(crate) mod copy;

@@ -12,6 +12,7 @@ pub mod name;
 pub mod types;
 pub mod output_names;
 pub mod trees;
+pub mod type_names;
 pub mod statement;
 pub mod statements;
 pub mod literals;

@@ -20,6 +20,7 @@ use crate::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, NewObject, OnCommit, Query, SetValue,
     Statement, TransactionModes,
 };
+use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
 use crate::statements::continuous::{is_about_aggregate, materialized_view};
 use crate::statements::copy::parse_copy;
@@ -33,6 +34,7 @@ use crate::statements::lock_table::lock;
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::{alter_table, create_table, roles, sequences, update_delete, writes};
+use crate::tokens::offset_of;
 use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
 use crate::trees::{parse_query, parse_query_text, parse_sql, parser_error};
 use crate::types::sql_type;
@@ -567,9 +569,13 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 return Err(SqlError::unsupported("two-phase commit is not supported"));
             }
             let name = cursor.identifier()?;
-            let types = if cursor.eat(&Token::LParen) { parse_types(cursor)? } else { vec![] };
+            let declared = if cursor.eat(&Token::LParen) { parse_types(cursor)? } else { vec![] };
+            let types = declared.iter().map(parameter_type).collect::<Result<_, _>>()?;
             cursor.expect_word("as")?;
-            let statement = Box::new(parse_tokens(cursor.text, cursor.rest())?);
+            let statement = Box::new(match with_user_types(cursor, &declared) {
+                Some(text) => parse_tokens(&text, &tokenize(&text)?).map_err(SqlError::without_place)?,
+                None => parse_tokens(cursor.text, cursor.rest())?,
+            });
             match *statement {
                 Statement::Query(_)
                 | Statement::LockingQuery(_)
@@ -597,14 +603,38 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     }
 }
 
-fn parse_types(cursor: &mut Cursor) -> Result<Vec<SqlType>, SqlError> {
+fn parse_types(cursor: &mut Cursor) -> Result<Vec<ast::DataType>, SqlError> {
     let inner = cursor.up_to_close()?;
     let dialect = Postgres::for_tokens(inner.len());
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
-    let types = parser.parse_comma_separated(Parser::parse_data_type);
-    let types = types.map_err(|error| parser_error(cursor.text, inner, &error))?;
-    let is_oid = |of: &ast::DataType| CatalogType::of_cast(of) == Some(CatalogType::Oid);
-    types.iter().map(|of| if is_oid(of) { Ok(SqlType::Int8) } else { sql_type(of) }).collect()
+    parser.parse_comma_separated(Parser::parse_data_type).map_err(|error| parser_error(cursor.text, inner, &error))
+}
+
+fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
+    match CatalogType::of_cast(declared) {
+        Some(CatalogType::Oid) => Ok(SqlType::Int8),
+        _ if user_type(declared).is_some() => Ok(SqlType::Text),
+        _ => sql_type(declared),
+    }
+}
+
+/// The rest of a PREPARE with a cast around each parameter of a type that only the catalog knows. Such a parameter is
+/// passed as a text. `None` if there is none.
+fn with_user_types(cursor: &Cursor, declared: &[ast::DataType]) -> Option<String> {
+    let offset = |location| offset_of(cursor.text, location);
+    let (start, end) = (offset(cursor.rest().first()?.span.start), offset(cursor.rest().last()?.span.end));
+    let mut text = cursor.text[start..end].to_owned();
+    for token in cursor.rest().iter().rev() {
+        if let Token::Placeholder(name) = &token.token
+            && let Some(of) = name[1..].parse().ok().and_then(|number: usize| declared.get(number.checked_sub(1)?))
+            && parameter_type(of).is_ok_and(|of| of == SqlType::Text)
+            && user_type(of).is_some()
+        {
+            let place = offset(token.span.start) - start..offset(token.span.end) - start;
+            text.replace_range(place, &format!("CAST({name} AS {of})"));
+        }
+    }
+    (text.len() > end - start).then_some(text)
 }
 
 fn parse_arguments(cursor: &mut Cursor) -> Result<Vec<ast::Expr>, SqlError> {

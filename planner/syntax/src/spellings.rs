@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::Span;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::dialect::Postgres;
@@ -27,9 +28,15 @@ pub const USING_ALIAS: &str = "meridian.alias";
 /// The field that stands for the star in `(record).*`. No client can write this name without quotes.
 const ALL_FIELDS: &str = "*";
 
+/// The column of an assignment that only carries the subscripts of the next one.
+pub(crate) const SUBSCRIPTED: &str = "meridian.subscripted";
+
 /// Options of a sequence in the order that sqlparser demands.
 const SEQUENCE_OPTIONS: [Keyword; 6] =
     [Keyword::INCREMENT, Keyword::MINVALUE, Keyword::MAXVALUE, Keyword::START, Keyword::CACHE, Keyword::CYCLE];
+
+/// Quote that marks the name of an identity column's sequence, which stands as that of a constraint.
+pub(crate) const SEQUENCE_QUOTE: char = '[';
 
 /// Quote that marks the condition among the parts of a conflict target.
 pub(crate) const CONDITION_QUOTE: char = '[';
@@ -50,7 +57,11 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 tokens.splice(at + 4..at + 5, clause);
             }
             [Keyword::AS, Keyword::IDENTITY, _] if is(&tokens, at + 2, &Token::LParen) => {
-                sort_options(&mut tokens[at + 3..])
+                let added = name_before_identity(&mut tokens, at);
+                at += added;
+                if is(&tokens, at + 2, &Token::LParen) {
+                    sort_options(&mut tokens[at + 3..]);
+                }
             }
             [Keyword::ON, Keyword::CONFLICT, _] if is(&tokens, at + 2, &Token::LParen) => {
                 quote_conflict_target(&mut tokens, at + 2)
@@ -76,6 +87,17 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 );
             }
             [Keyword::USING, ..] if is(&tokens, at + 1, &Token::LParen) => alias_into_list(&mut tokens, at + 1),
+            [Keyword::SET, ..] if tokens[..at].iter().any(|word| keyword(word) == Keyword::UPDATE) => {
+                subscripts_apart(&mut tokens, at + 1)
+            }
+            // sqlparser reads the quoted offset of a frame as an interval, and no cast after it.
+            [Keyword::ROWS | Keyword::RANGE | Keyword::GROUPS | Keyword::BETWEEN | Keyword::AND, ..]
+                if is_cast_offset(&tokens[at + 1..]) =>
+            {
+                let span = tokens[at + 1].span;
+                tokens.insert(at + 2, TokenWithSpan::new(Token::RParen, span));
+                tokens.insert(at + 1, TokenWithSpan::new(Token::LParen, span));
+            }
             [Keyword::TRIM, ..] if is(&tokens, at + 1, &Token::LParen) => trim_to_call(&mut tokens, at),
             [_, Keyword::VARIADIC, _] if matches!(tokens[at].token, Token::LParen | Token::Comma) => {
                 let span = tokens[at + 1].span;
@@ -144,6 +166,40 @@ fn alias_into_list(tokens: &mut Vec<TokenWithSpan>, open: usize) {
     tokens.splice(close..close + 3, last.map(|token| TokenWithSpan::new(token, span)));
 }
 
+/// Turns each `a[i].f = v` of SET into `mark = mark[i].f, a = v`, since sqlparser reads only names as targets.
+fn subscripts_apart(tokens: &mut Vec<TokenWithSpan>, first: usize) {
+    let (mut at, mut depth, mut target) = (first, 0, Some(first));
+    let mut subscript = None;
+    while let Some(token) = tokens.get(at).filter(|_| depth >= 0) {
+        match (&token.token, depth, target) {
+            (Token::LBracket, 0, Some(_)) => (depth, subscript) = (1, subscript.or(Some(at))),
+            (Token::LParen | Token::LBracket, ..) => depth += 1,
+            (Token::RParen | Token::RBracket, ..) => depth -= 1,
+            (Token::Comma, 0, _) => (target, subscript) = (Some(at + 1), None),
+            (Token::Eq, 0, Some(start)) => {
+                if let Some(open) = subscript.take() {
+                    let added = |token| TokenWithSpan::new(token, Span::empty());
+                    let mark = added(Token::make_word(SUBSCRIPTED, Some('"')));
+                    let (before, after) = ([mark.clone(), added(Token::Eq), mark], [added(Token::Comma)]);
+                    let apart = [&before[..], &tokens[open..at], &after, &tokens[start..open]].concat();
+                    tokens.splice(start..at, apart);
+                    at += before.len() + after.len();
+                }
+                target = None;
+            }
+            // The FROM of IS DISTINCT FROM belongs to a value.
+            (_, 0, _) if keyword(token) == Keyword::FROM && keyword(&tokens[at - 1]) != Keyword::DISTINCT => return,
+            (_, 0, _)
+                if matches!(keyword(token), Keyword::WHERE | Keyword::RETURNING | Keyword::SET) && target.is_none() =>
+            {
+                return;
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
 /// Turns `trim(LEADING FROM x)` into `ltrim(x)`. sqlparser demands characters before FROM.
 fn trim_to_call(tokens: &mut Vec<TokenWithSpan>, at: usize) {
     let (name, words) = match [2, 3].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword)) {
@@ -183,6 +239,32 @@ fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
     let hint = [Token::make_keyword("WITH"), Token::LParen, Token::make_word(ONLY_HINT, Some('"')), Token::RParen];
     rest.splice(end..end, hint.map(|token| TokenWithSpan::new(token, span)));
     tokens.splice(only.., rest);
+}
+
+fn is_cast_offset(tokens: &[TokenWithSpan]) -> bool {
+    /// Most tokens in the name of a type, as in `interval day to second(3)`.
+    const NAME_TOKENS_MAX: usize = 7;
+    let ends_offset = |word: &TokenWithSpan| matches!(keyword(word), Keyword::PRECEDING | Keyword::FOLLOWING);
+    matches!(tokens.first().map(|first| &first.token), Some(Token::SingleQuotedString(_)))
+        && is(tokens, 1, &Token::DoubleColon)
+        && tokens[2..].iter().take(NAME_TOKENS_MAX + 1).any(ends_offset)
+}
+
+/// Turns `GENERATED ... AS IDENTITY (SEQUENCE NAME s)` into `CONSTRAINT [s] GENERATED ... AS IDENTITY`. Returns the
+/// number of tokens that it has put before the one at `at`.
+fn name_before_identity(tokens: &mut Vec<TokenWithSpan>, at: usize) -> usize {
+    let close = (at..tokens.len()).find(|close| is(tokens, *close, &Token::RParen)).unwrap_or(at);
+    let option = (at..close.saturating_sub(2))
+        .find(|at| [*at, at + 1].map(|at| keyword(&tokens[at])) == [Keyword::SEQUENCE, Keyword::NAME]);
+    let first = (at.saturating_sub(3)..at).find(|first| keyword(&tokens[*first]) == Keyword::GENERATED);
+    let (Some(option), Some(first)) = (option, first) else { return 0 };
+    let last = if is(tokens, option + 3, &Token::Period) { (option + 4).min(close - 1) } else { option + 2 };
+    let TokenWithSpan { token: Token::Word(word), span } = tokens[last].clone() else { return 0 };
+    let name = if word.quote_style.is_some() { word.value } else { word.value.to_lowercase() };
+    tokens.drain(if option == at + 3 && last + 1 == close { option - 1..=close } else { option..=last });
+    let named = [Token::make_keyword("CONSTRAINT"), Token::make_word(&name, Some(SEQUENCE_QUOTE))];
+    tokens.splice(first..first, named.map(|token| TokenWithSpan::new(token, span)));
+    2
 }
 
 /// Sorts the options of a sequence, up to the closing parenthesis.

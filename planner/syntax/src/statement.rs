@@ -22,11 +22,12 @@ use crate::statements::constraints::ConstraintSpec;
 use crate::statements::continuous::ContinuousStatement;
 use crate::statements::insert_values::Values;
 use crate::statements::locking::LockingQuery;
+use crate::statements::merge::Merge;
 use crate::statements::returning::Returning;
 use crate::statements::roles::{RoleSpec, RoleStatement};
 use crate::statements::sequences::SequenceChange;
 use crate::statements::update_delete::Change;
-use crate::statements::writes::{Merge, Steps};
+use crate::statements::writes::Steps;
 
 /// One statement of a client.
 #[derive(Clone, Debug)]
@@ -296,7 +297,7 @@ pub struct CreateTable {
     pub columns: Vec<Column>,
     pub constraints: Vec<ConstraintSpec>,
     /// Sequences of the columns, with the ids that the columns will get.
-    pub sequences: Vec<(ColumnId, Sequence)>,
+    pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
     pub generated: Vec<Generated>,
     /// Names of the types that are not built in, by the position of their column.
     pub user_types: Vec<(usize, Name)>,
@@ -347,6 +348,10 @@ pub enum ObjectChange {
     Sequence(SequenceChange),
     /// A change of a domain, as one of its column. VALIDATE CONSTRAINT has no action.
     Domain(Vec<TableAction>),
+    /// Changes of a composite type's attributes, as those of columns.
+    Attributes(Vec<TableAction>),
+    /// SET SCHEMA
+    Move(String),
     AddLabel {
         label: String,
         if_not_exists: bool,
@@ -389,6 +394,8 @@ pub enum NewObject {
     Enum(Vec<String>),
     /// A domain, as a table with one column.
     Domain(Box<CreateTable>),
+    /// A composite type, as a table with its attributes for columns.
+    Composite(Box<CreateTable>),
 }
 
 /// DROP VIEW, SEQUENCE, SCHEMA or INDEX.

@@ -74,9 +74,24 @@ pub(crate) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
             SqlError::unsupported("EXCLUDE in a window frame is not supported")
                 .with_hint("Combine a frame before the current row with one after it.")
         }
+        Some(token) if tokens.windows(4).any(|words| words[3] == *token && lists_columns_to_set(words)) => {
+            SqlError::unsupported("a list of columns after SET NULL or SET DEFAULT is not supported")
+        }
+        Some(token)
+            if token.token == Token::LBracket
+                && message.starts_with("Expected: )")
+                && tokens.iter().any(|word| matches!(keyword(word), Keyword::INSERT | Keyword::SET)) =>
+        {
+            SqlError::unsupported("subscripts are not supported in a list of columns").with_hint("Use SET a[1] = ...")
+        }
         Some(token) => syntax_error(text, Some(token)),
         None => SqlError::new(SYNTAX_ERROR, message.clone()).with_position(position_of(text, location)),
     }
+}
+
+fn lists_columns_to_set(words: &[TokenWithSpan]) -> bool {
+    use Keyword::{DEFAULT, DELETE, NULL, SET};
+    matches!([0, 1, 2].map(|at| keyword(&words[at])), [DELETE, SET, NULL | DEFAULT]) && words[3].token == Token::LParen
 }
 
 /// Spells out `TABLE t` as `SELECT * FROM t` where a query may start.

@@ -19,6 +19,9 @@ impl From<Object> for wire::Object {
                 value: Some(domain.value.into()),
                 checks: domain.checks.into_iter().map(Into::into).collect(),
             }),
+            ObjectKind::Composite(attributes) => {
+                Wire::Composite(wire::Composite { attributes: attributes.into_iter().map(Into::into).collect() })
+            }
             ObjectKind::Routine(StoredRoutine { name, definition }) => {
                 Wire::Routine(wire::Routine { name, definition })
             }
@@ -42,6 +45,9 @@ impl TryFrom<wire::Object> for Object {
                 value: required(domain.value, "base type of a domain")?.try_into()?,
                 checks: domain.checks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             })),
+            Wire::Composite(of) => {
+                ObjectKind::Composite(of.attributes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
+            }
             Wire::Routine(wire::Routine { name, definition }) => {
                 ObjectKind::Routine(StoredRoutine { name, definition })
             }

@@ -286,22 +286,26 @@ async fn a_restore_tells_what_is_left_to_do() {
     let folder = Folder::new();
     let (node, other) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
     let sql = node.connect().await;
-    let types = "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN small AS int CHECK (VALUE < 9)";
+    let types = "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN small AS int CHECK (VALUE < 9);
+                 CREATE TYPE pair AS (n small, m mood)";
     sql.run(&format!("{types}; CREATE ROLE gone; CREATE FUNCTION ok(int) RETURNS bool LANGUAGE sql AS 'SELECT true'"))
         .await;
-    sql.run("CREATE TABLE t (x small CHECK (ok(x)), m mood[]); GRANT SELECT ON t TO gone; INSERT INTO t VALUES (1, '{calm}')").await;
+    sql.run("CREATE TABLE t (x small CHECK (ok(x)), m mood[], p pair, s small[]); GRANT SELECT ON t TO gone").await;
+    sql.run("INSERT INTO t VALUES (1, '{calm}', (2, 'calm'), '{3}')").await;
     sql.run("CREATE PROCEDURE job(id int, config jsonb) LANGUAGE sql AS 'SELECT 1'").await;
     sql.run("SELECT add_job('job', '1 day', scheduled => false), add_job('job', '1 day')").await;
     sql.run("CALL backup_cluster()").await;
     let told = psql(&other, "CALL restore_cluster()");
     assert!(told.contains("WHERE job_id IN (1001)"), "{told}");
     sql.run("DROP TABLE t").await;
-    sql.run("DROP ROLE gone; DROP FUNCTION ok; DROP TYPE mood; DROP DOMAIN small").await;
+    sql.run("DROP ROLE gone; DROP FUNCTION ok; DROP TYPE pair, mood; DROP DOMAIN small").await;
     assert_eq!(sql.fail("CALL restore_table('t')").await.0, "42704");
-    sql.run(types).await;
+    sql.run(&format!("{types}; ALTER TYPE pair ALTER ATTRIBUTE n TYPE date")).await;
+    assert_eq!(sql.fail("CALL restore_table('t')").await.0, "42704");
+    sql.run("ALTER TYPE pair ALTER ATTRIBUTE n TYPE small, ADD ATTRIBUTE later int").await;
     let told = psql(&node, "CALL restore_table('t')");
     assert!(told.contains("exist again: public.ok(integer)") && told.contains("roles: gone"), "{told}");
-    assert_eq!(sql.one("SELECT *, pg_typeof(m) FROM t").await, "1|{calm}|mood[]");
+    assert_eq!(sql.one("SELECT *, pg_typeof(m), (p).n FROM t").await, "1|{calm}|(2,calm,)|{3}|mood[]|2");
 }
 
 #[tokio::test]

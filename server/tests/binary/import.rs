@@ -32,7 +32,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     source.run(include_str!("import/postgres.sql")).await;
     let to = url(node.sql_port(), "meridian");
     let run = |flags: &str| import(&postgres, &to, &format!("--hypertable readings:time --exclude scratch {flags}"));
-    check(&run("--dry-run"), 0, &["address of type inet becomes text", "create_hypertable('readings', 'time'"]);
+    check(&run("--dry-run"), 0, &["spot of type point becomes text", "create_hypertable('readings', 'time'"]);
 
     // An array of two dimensions stops the first run behind the first table.
     source.run("UPDATE kinds SET list = '{{1},{2}}' WHERE id = 3").await;
@@ -51,6 +51,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     let queries = [
         "SELECT * FROM readings ORDER BY 1, 2",
         "SELECT * FROM busiest",
+        "SELECT *, (place).level, pg_typeof(stops), pg_typeof(codes), pg_typeof(doc), masklen(net) FROM sites",
         "INSERT INTO kinds (t) VALUES ('next') RETURNING id",
         "SELECT * FROM kinds ORDER BY 1",
         r#"INSERT INTO "Plant's"."Devices" ("the name") VALUES ('next') RETURNING id"#,
@@ -60,6 +61,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     compare(&source, &target, &queries).await;
     assert_eq!(target.fail("INSERT INTO readings VALUES ('2024-04-01', 1)").await.0, "23505");
     assert_eq!(target.fail("INSERT INTO readings VALUES ('2024-04-01', 9)").await.0, "23503");
+    assert_eq!(target.fail("SELECT ''::code").await.0, "23514");
     assert_eq!(target.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "readings");
 
     check(&run(""), 1, &["the target already has a table"]);

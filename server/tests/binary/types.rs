@@ -202,6 +202,38 @@ async fn parameters_keep_their_declared_types() {
 }
 
 #[tokio::test]
+async fn composite_values_travel_in_text_and_binary() {
+    let (mut node, postgres) = (Node::start(), Postgres::start());
+    let schema = "CREATE TYPE spot AS (x numeric(4,1), at timestamptz, tags text[]);
+                  CREATE TYPE area AS (name varchar(5), spot spot); CREATE TABLE t (a area, spots spot[])";
+    node.connect().await.run(schema).await;
+    node.restart();
+    let (sql, theirs) = (node.connect().await, postgres.connect().await);
+    theirs.run(schema).await;
+    let mut sent = Vec::new();
+    for sql in [&sql, &theirs] {
+        sql.run("SET timezone = 'Asia/Tokyo'").await;
+        for (data, sqlstate) in [("(a)\t\\N\n", "22P02"), ("(too long,)\t\\N\n", "22001")] {
+            assert_eq!(sqlstate_of(&sql.copy("COPY t FROM STDIN", data).await.unwrap_err()), sqlstate, "{data}");
+        }
+        sql.copy("COPY t FROM STDIN", "(a b,\"(1.25,2024-01-01,{x})\")\t{\"(,,)\",NULL}\n").await.unwrap();
+        let row = sql.client.query_one("SELECT a, spots, (a).spot FROM t", &[]).await.unwrap();
+        let Kind::Composite(fields) = row.columns()[0].type_().kind() else { panic!("area is no composite type") };
+        assert_eq!(fields.iter().map(|field| field.type_().name()).collect::<Vec<_>>(), ["varchar", "spot"]);
+        let [area, spots, spot] = [0, 1, 2].map(|column| row.get::<_, Raw>(column));
+        sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&area, &spots]).await.unwrap();
+        assert_eq!(sql.client.execute("UPDATE t SET spots = $1, a.spot = $2", &[&spots, &spot]).await.unwrap(), 2);
+        let copied = sql.client.copy_out("COPY t TO STDOUT (FORMAT binary)").await.unwrap();
+        let copied: Vec<Bytes> = copied.try_collect().await.unwrap();
+        let mut sink = std::pin::pin!(sql.client.copy_in("COPY t FROM STDIN (FORMAT binary)").await.unwrap());
+        sink.send(Bytes::from(copied.concat())).await.unwrap();
+        sink.finish().await.unwrap();
+        sent.push((spot.0, sql.one("SELECT a, spots, count(*) FROM t GROUP BY 1, 2").await));
+    }
+    assert_eq!(sent[0], sent[1]);
+}
+
+#[tokio::test]
 async fn copy_and_drivers_meet_enums_and_domains() {
     let mut node = Node::start();
     let sql = node.connect().await;

@@ -65,7 +65,13 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
         // Padded texts, JSON and intervals are sorted in an order of their own.
-        SqlType::Bool | SqlType::Char(_) | SqlType::Jsonb | SqlType::Json | SqlType::Interval | SqlType::Array(_) => {
+        SqlType::Bool
+        | SqlType::Char(_)
+        | SqlType::Jsonb
+        | SqlType::Json
+        | SqlType::Interval
+        | SqlType::Array(_)
+        | SqlType::Record(_) => {
             return None;
         }
     })

@@ -180,6 +180,7 @@ impl Page<'_> {
             | SqlType::Char(_)
             | SqlType::Jsonb
             | SqlType::Json
+            | SqlType::Record(_)
             | SqlType::Packed(_) => {
                 let decoded = self.bytes()?;
                 bytes_array(decoded, sql_type, self.nulls.take())?

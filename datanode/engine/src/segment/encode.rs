@@ -122,7 +122,7 @@ impl ColumnEncoder {
                 let array = array.as_string::<i32>();
                 strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out)
             }
-            SqlType::Jsonb | SqlType::Json => {
+            SqlType::Jsonb | SqlType::Json | SqlType::Record(_) => {
                 let array = array.as_string::<i32>();
                 // JSON is not sorted like its text, so its zone is unknown.
                 (strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out).0, Zone::Unknown)

@@ -1,5 +1,7 @@
 //! Converts expressions to the types that their contexts need.
 
+use std::cmp::Ordering;
+
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
@@ -59,8 +61,7 @@ impl Binder<'_> {
 
     pub(super) fn cast(&mut self, value: Expr, to: &Field) -> Result<Expr> {
         if !is_allowed(&value.of, &to.of, Context::Explicit) {
-            let message = format!("cannot cast type {} to {}", value.of, to.of);
-            return Err(SqlError::new(CANNOT_COERCE, message).at(value.place));
+            return Err(no_cast(&value, &to.of));
         }
         self.convert(value, &to.of, to.typmod, Context::Explicit)
     }
@@ -144,12 +145,19 @@ impl Binder<'_> {
                 query.targets[position].of == Type::Text && is_always_null(&query.targets[position], &[&query]);
             let target = &mut query.targets[position];
             if !is_null && !is_allowed(&target.of, &column.of, Context::Assignment) {
+                if let (Type::Record(_), Some(_)) = (&target.of, column.of.composite())
+                    && target.of.composite().is_none()
+                {
+                    return Err(no_cast(target, &column.of));
+                }
                 let (name, wanted, given) = (&column.name, &column.of, &target.of);
                 let message = format!("column \"{name}\" is of type {wanted} but expression is of type {given}");
                 let hint = "You will need to rewrite or cast the expression.";
                 return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(target.place));
             }
-            if target.of == Type::Unknown {
+            if has_unknown(&target.of) && target.of != Type::Unknown && column.of.composite().is_some() {
+                *target = self.convert(target.clone(), &column.of.without_lengths(), None, Context::Assignment)?;
+            } else if target.of == Type::Unknown {
                 // A length is checked when the row is built, which refuses what a cast would cut.
                 let typmod = column.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
                 *target = self.convert(target.clone(), &column.of, typmod, Context::Assignment)?;
@@ -173,6 +181,20 @@ pub(super) fn common_field(values: &[&Expr], construct: &str) -> Result<Field> {
         _ => typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first))),
     };
     Ok(Field { typmod, ..known_field(&Field::new("", of)) })
+}
+
+fn no_cast(value: &Expr, to: &Type) -> SqlError {
+    let error = SqlError::new(CANNOT_COERCE, format!("cannot cast type {} to {to}", value.of)).at(value.place);
+    match (&value.of, to) {
+        (Type::Record(from), Type::Record(to)) if from.name.is_none() => {
+            match from.fields.len().cmp(&to.fields.len()) {
+                Ordering::Less => error.with_detail("Input has too few columns."),
+                Ordering::Greater => error.with_detail("Input has too many columns."),
+                Ordering::Equal => error,
+            }
+        }
+        _ => error,
+    }
 }
 
 fn has_unknown(of: &Type) -> bool {

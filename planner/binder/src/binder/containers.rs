@@ -7,6 +7,8 @@ use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 
+use meridian_planner_syntax::statements::assignments::{as_assignment, as_once};
+
 use super::Binder;
 use super::errors::{foreign_syntax, place_of};
 use super::literals::integer;
@@ -119,9 +121,13 @@ impl Binder<'_> {
             }
             other => self.expr(other)?,
         };
+        if let Some((column, path, assigned)) = as_assignment(chain) {
+            return self.assign(value, column, path, assigned);
+        }
         for access in chain {
             let place = value.place;
             value = match access {
+                _ if let Some(count) = as_once(access) => self.once(value, count)?,
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(value, &identifier(name))?,
                 AccessExpr::Subscript(Subscript::Index { index }) => self.subscript(value, index)?,
                 AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
@@ -165,7 +171,7 @@ impl Binder<'_> {
         Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Slice(Box::new([value, first, last])), of) })
     }
 
-    fn position(&mut self, index: Expr) -> Result<Expr> {
+    pub(super) fn position(&mut self, index: Expr) -> Result<Expr> {
         if !is_allowed(&index.of, &Type::Int4, Context::Assignment) {
             return Err(SqlError::new(DATATYPE_MISMATCH, "array subscript must have type integer").at(index.place));
         }
@@ -173,7 +179,7 @@ impl Binder<'_> {
     }
 }
 
-fn no_subscripts(value: &Expr) -> SqlError {
+pub(super) fn no_subscripts(value: &Expr) -> SqlError {
     let message = format!("cannot subscript type {} because it does not support subscripting", value.of);
     SqlError::new(DATATYPE_MISMATCH, message).at(value.place)
 }

@@ -8,13 +8,15 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::columns::user_type;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
 use meridian_proto::object::Domain;
+use meridian_proto::types::ARRAY_OID_BIT;
 
 use super::{Binder, Clause, Given, Parameters, Purpose};
 use crate::Result;
 use crate::registry::{Absent, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
 use crate::tree::{Call, Expr, Node, Source};
-use crate::types::{DomainType, Field};
+use crate::types::{DomainType, Field, Part};
 
 impl Binder<'_> {
     /// The domain that a cast names, and its base type.
@@ -23,7 +25,37 @@ impl Binder<'_> {
         self.catalog.domain(&may_be_one.then(|| user_type(name))??)
     }
 
-    /// The call that checks a value of the base type. Its body has a target for each of the domain's CHECK constraints.
+    /// The domain of the elements that a cast to an array names, and its base type.
+    pub(super) fn domain_of_elements(&self, name: &ast::DataType) -> Result<Option<(Arc<DomainType>, Field)>> {
+        let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = name else { return Ok(None) };
+        let Some((domain, base)) = self.domain_named(element) else { return Ok(None) };
+        if base.of.element().is_some() {
+            return Err(SqlError::unsupported("arrays of a domain over an array are not supported"));
+        }
+        Ok(Some((domain, base)))
+    }
+
+    /// The value with the checks of all domains among the attributes of its composite type, which lies at `path`.
+    pub(super) fn with_inner_domains(&mut self, mut value: Expr, of: &SqlType, path: &[Part]) -> Result<Expr> {
+        let record = match of {
+            SqlType::Array(element) => {
+                return self.with_inner_domains(value, element, &[path, &[Part::Elements]].concat());
+            }
+            SqlType::Record(record) if !self.nesting.is_in_domain => record,
+            _ => return Ok(value),
+        };
+        for (position, field) in record.fields.iter().enumerate().filter(|(_, field)| field.path.is_some()) {
+            let mut path = [path, &[Part::Field(position)]].concat();
+            value = self.with_inner_domains(value, &field.sql_type, &path)?;
+            if let Some((domain, base)) = self.catalog.domain_by_oid(field.oid & !ARRAY_OID_BIT) {
+                path.extend((field.oid != domain.oid).then_some(Part::Elements));
+                value = self.constrained(value, Arc::new(DomainType { path, ..DomainType::clone(&domain) }), base)?;
+            }
+        }
+        Ok(value)
+    }
+
+    /// The call that checks a value, or its parts at the domain's path. Its body has a target for each CHECK.
     pub(super) fn constrained(&mut self, value: Expr, domain: Arc<DomainType>, base: Field) -> Result<Expr> {
         if self.nesting.is_in_domain {
             return Err(SqlError::unsupported("casts to domains are not supported in the constraints of a domain"));
@@ -37,7 +69,8 @@ impl Binder<'_> {
         let purpose = Purpose { clause: Clause::Check, ..Purpose::default() };
         let body = inner.bind_values(&conditions.iter().collect::<Vec<_>>(), &rows, purpose);
         let body = body.map_err(SqlError::without_place)?;
-        let of = Pattern::Exact(base.of.clone());
+        let whole = if domain.path.is_empty() { base } else { value.field("") };
+        let of = Pattern::Exact(whole.of.clone());
         let function = Arc::new(Function {
             name: domain.name.clone(),
             schema: Some(domain.namespace.clone()),
@@ -53,13 +86,19 @@ impl Binder<'_> {
         });
         let place = value.place;
         let call = Call { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
-        Ok(Expr { node: Node::Call(call), of: base.of, typmod: base.typmod, place })
+        Ok(Expr { node: Node::Call(call), of: whole.of, typmod: whole.typmod, place })
     }
 
     /// The OID of the domain that `pg_typeof` names: that of a cast, or of a table's column.
     pub(super) fn domain_of(&self, function: &Function, arguments: &[Expr]) -> Option<ScalarValue> {
         let oid = match &arguments.first().filter(|_| function.special() == Some(Special::TypeOf))?.node {
-            Node::Call(call) if let Implementation::Domain(domain) = &call.function.implementation => domain.oid,
+            Node::Call(call) if let Implementation::Domain(domain) = &call.function.implementation => {
+                match domain.path.as_slice() {
+                    [] => domain.oid,
+                    [Part::Elements] => domain.oid | ARRAY_OID_BIT,
+                    _ => return None,
+                }
+            }
             Node::Column(column) => {
                 let level = self.levels.iter().rev().nth(column.up)?;
                 let Source::Table { table, .. } = &level.query.relations.get(column.relation)?.source else {

@@ -1,5 +1,7 @@
 //! Forms that look like calls but belong to the grammar, such as COALESCE, ROW and SUBSTRING(... FROM ...).
 
+use std::sync::Arc;
+
 use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::needs_type;
@@ -12,6 +14,7 @@ use super::errors::syntax;
 use super::literals::{integer, literal};
 use crate::Result;
 use crate::tree::{Choice, Expr, Node, Sublink};
+use crate::types::{DomainType, Part};
 use crate::types::{Field, Type, Typmod};
 
 /// Functions that are called without parentheses, and that sqlparser takes for columns.
@@ -120,12 +123,22 @@ impl Binder<'_> {
         value: &ast::Expr,
         name: &ast::DataType,
     ) -> Result<Expr> {
-        match self.domain_named(name) {
+        let domain = match self.domain_of_elements(name)? {
             Some((domain, base)) => {
-                let value = self.cast_to(kind, value, &base)?;
-                self.constrained(value, domain, base)
+                Some((Arc::new(DomainType { path: vec![Part::Elements], ..DomainType::clone(&domain) }), base))
             }
-            None => self.cast_to(kind, value, &self.type_name(name)?),
+            None => self.domain_named(name),
+        };
+        let to = match &domain {
+            Some((domain, base)) if domain.path.is_empty() => base.clone(),
+            Some((_, base)) => Field { of: base.of.clone().array(), ..base.clone() },
+            None => self.type_name(name)?,
+        };
+        let value = self.cast_to(kind, value, &to)?;
+        let value = self.with_inner_domains(value, &to.of.sql_type(None), &[])?;
+        match domain {
+            Some((domain, base)) => self.constrained(value, domain, base),
+            None => Ok(value),
         }
     }
 
@@ -137,7 +150,7 @@ impl Binder<'_> {
             _ => self.expr(value)?,
         };
         match (kind, &to.of, &value.of) {
-            (_, Type::Record(any), Type::Record(_)) if any.fields.is_empty() => Ok(value),
+            (_, Type::Record(any), Type::Record(_)) if any.fields.is_empty() && any.name.is_none() => Ok(value),
             // Arrow's cast would take the bytes of a value as they are.
             (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..)
                 if [&to.of, &value.of].iter().any(|of| needs_type(&of.sql_type(None))) =>

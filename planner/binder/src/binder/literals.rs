@@ -110,6 +110,14 @@ impl Binder<'_> {
             of if matches!(of.innermost(), Type::Catalog(_) | Type::Enum(_) | Type::Record(_) | Type::Char)
                 || matches!(of, Type::Catalog(_)) =>
             {
+                let text = match to.composite() {
+                    Some(_) => {
+                        let of = to.sql_type(None);
+                        let value = meridian_pgtypes::from_text(&of, text.as_bytes(), self.format)?;
+                        meridian_pgtypes::to_text(&of, &value, 0, &meridian_pgtypes::Format::default()).unwrap_or(text)
+                    }
+                    None => text,
+                };
                 // Objects are looked up by the plan, which sees those of its own transaction.
                 let text = Box::new(Expr::new(Node::Constant(text.into()), Type::Text));
                 Ok(Expr::new(Node::Cast(text, Context::Explicit), to.clone()))
@@ -117,7 +125,7 @@ impl Binder<'_> {
             _ => {
                 let digits = typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
                 let text = if let Some(Typmod::Modifier(modifier)) = typmod {
-                    modifier.with_unit(&text)
+                    meridian_pgtypes::builder::spelled_out(modifier, &text)
                 } else {
                     text.as_str().into()
                 };

@@ -167,7 +167,7 @@ impl Binder<'_> {
         }
         let fields = columns.iter().map(|(name, value)| value.field(name)).collect();
         let node = Node::Row { fields: columns.into_iter().map(|(_, value)| value).collect(), marker };
-        Expr::new(node, Type::Record(Arc::new(Record { name, fields })))
+        Expr::new(node, Type::Record(Arc::new(Record { name, fields, composite: None })))
     }
 
     fn table_oid(&mut self, found: ItemRef) -> Result<Option<Expr>> {

@@ -24,9 +24,7 @@ impl Binder<'_> {
             return Ok(Field { of: element.of.innermost().clone().array(), ..element });
         }
         if self.domain_named(name).is_some() {
-            return Err(SqlError::unsupported(format!(
-                "domain {name} is not supported in arrays and in the columns of functions"
-            )));
+            return Err(SqlError::unsupported(format!("domain {name} is not supported in the columns of functions")));
         }
         let built_in = sql_type(name).and_then(|of| {
             let (of, typmod) = Type::of_sql(&of);

@@ -6,6 +6,7 @@ use super::{Printer, direction, path};
 use crate::registry::Implementation;
 use crate::registry::{Function, Kind};
 use crate::tree::{Aggregate, Call, Expr, FrameBound, FrameUnits, Order, Window};
+use crate::types::Part;
 
 /// Functions that are called without parentheses.
 const BARE: &str = "current_catalog current_date current_role current_schema current_time current_timestamp \
@@ -18,8 +19,13 @@ impl<'a> Printer<'a> {
     pub(super) fn call(&mut self, call: &'a Call) -> String {
         let Function { name, schema, .. } = call.function.as_ref();
         match call.arguments.as_slice() {
-            [only] if matches!(call.function.implementation, Implementation::Domain(_)) => {
-                format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name))
+            [only] if let Implementation::Domain(domain) = &call.function.implementation => {
+                match domain.path.as_slice() {
+                    [] => format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name)),
+                    [Part::Elements] => format!("({})::{}[]", self.expr(only), super::path(schema.as_deref(), name)),
+                    // The cast to the composite type brings the check back.
+                    _ => self.expr(only),
+                }
             }
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only)),
             both if call.function.is_operator() => self.joined(both, &format!(" {name} ")),

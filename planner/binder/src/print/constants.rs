@@ -10,7 +10,8 @@ use super::{Style, UNPRINTABLE, path};
 use crate::tree::{Expr, Node, Query};
 use crate::types::{Type, Typmod};
 
-/// The places of the literals that were read as times or dates, each with a text that depends on no setting.
+/// The places of the literals that were read as times, dates or composites, each with a text that depends on no
+/// setting.
 #[must_use]
 pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
     let mut found = Vec::new();
@@ -22,6 +23,16 @@ pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
             && (matches!(of, Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time) || of.has_times())
         {
             found.extend(constant.place.or(part.place).zip(text_of(value, constant)));
+        } else if let Node::Constant(value) = &constant.node
+            && *constant.of.innermost() == Type::Interval
+        {
+            // IntervalStyle decides only how far a minus reaches.
+            found.extend(constant.place.or(part.place).zip(text_of(value, constant).filter(|text| text.contains('-'))));
+        } else if let Node::Constant(ScalarValue::Utf8(text)) = &constant.node
+            && part.of.composite().is_some()
+            && constant.place.is_none()
+        {
+            found.extend(part.place.zip(text.clone()));
         }
         false
     });

@@ -1,5 +1,6 @@
 //! Prints expressions. An operand with an operator of its own gets parentheses, so precedence never decides.
 
+use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 
 use super::constants::{constant, quoted, type_name};
@@ -23,6 +24,14 @@ impl<'a> Printer<'a> {
             Node::Constant(scalar) => constant(scalar, value, self.style),
             Node::Parameter(index) => format!("${}", index + 1),
             Node::Call(call) => self.call(call),
+            // A written `::text` would ask for a late lookup of the name.
+            Node::Cast(inner, _)
+                if value.of.is_oid()
+                    && inner.place.is_none()
+                    && let Node::Constant(ScalarValue::Utf8(Some(name))) = &inner.node =>
+            {
+                format!("{}::{}", quoted(name), type_name(value))
+            }
             Node::Cast(inner, _) => format!("{}::{}", self.atom(inner), type_name(value)),
             Node::TryCast(inner) => format!("TRY_CAST({} AS {})", self.expr(inner), type_name(value)),
             Node::And(terms) => self.joined(terms, " AND "),

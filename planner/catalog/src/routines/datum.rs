@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use arrow::array::StructArray;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray, new_null_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Field, Int32Type};
+use meridian_pgtypes::builder;
+use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
@@ -15,6 +18,7 @@ use meridian_planner_syntax::routines::{literal, qualified};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::types::RecordField;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Type {
@@ -35,7 +39,8 @@ pub struct Datum {
 
 impl From<SqlType> for Type {
     fn from(sql: SqlType) -> Self {
-        Self { sql, name: None }
+        let brackets = if matches!(sql, SqlType::Array(_)) { "[]" } else { "" };
+        Self { name: sql.record().map(|of| (qualified(&of.namespace, &of.name) + brackets).into()), sql }
     }
 }
 
@@ -54,7 +59,7 @@ impl Type {
         if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
             return Ok(Self::named(of.name()));
         }
-        if let Some(oid) = Modifier::of_field(field).and_then(Modifier::enum_oid)
+        if let Some(oid) = Modifier::of_field(field).and_then(Modifier::type_oid)
             && let Some(of) = enums.by_oid(oid & !ARRAY_OID_BIT)
         {
             return Ok(if oid == of.oid {
@@ -65,6 +70,16 @@ impl Type {
         }
         let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
         SqlType::of_field(field).map(Self::from).ok_or_else(unknown)
+    }
+
+    /// The fields of a composite type; `None` for any other.
+    pub fn fields(&self) -> Option<Fields> {
+        let SqlType::Record(of) = &self.sql else { return None };
+        let field = |field: &RecordField| {
+            let plain = Self::from(field.sql_type.clone());
+            (field.name.clone(), Self { name: field.path.as_deref().map(Arc::from).or(plain.name), sql: plain.sql })
+        };
+        Some(of.fields.iter().map(field).collect())
     }
 
     pub fn shown(&self) -> String {
@@ -95,7 +110,7 @@ impl Type {
 impl Datum {
     /// Brings values into the Arrow type that columns of their SQL type have.
     pub fn new(values: &ArrayRef, of: Type) -> Result<Self, SqlError> {
-        let wanted = of.sql.arrow();
+        let (values, wanted) = (&pack(&of.sql, values), of.sql.arrow());
         let is_unlimited = |of: &SqlType| matches!(of, SqlType::Numeric(None));
         let values = match (SqlType::of_arrow(values.data_type()), &of.sql) {
             _ if *values.data_type() == wanted => Arc::clone(values),
@@ -115,6 +130,22 @@ impl Datum {
             _ => cast(values, &wanted)?,
         };
         Ok(Self { values, of })
+    }
+
+    /// Values of a composite type with these fields.
+    pub fn of_fields(fields: &[Self], count: usize, of: &Type) -> Result<Self, SqlError> {
+        let columns = fields.iter().map(|field| unpack(&field.of.sql, &field.values)).collect::<Result<Vec<_>, _>>()?;
+        let names = builder::record_fields(columns.iter().map(|column| column.data_type().clone()));
+        let records: ArrayRef = Arc::new(StructArray::try_new_with_length(names, columns, None, count)?);
+        Self::new(&records, of.clone())
+    }
+
+    /// The reverse of [`Self::of_fields`]; `None` for other types.
+    pub fn fields(&self) -> Option<(Fields, Vec<Self>)> {
+        let (fields, records) = (self.of.fields()?, unpack(&self.of.sql, &self.values).ok()?);
+        let columns = fields.iter().zip(records.as_struct_opt()?.columns());
+        let values = columns.map(|((_, of), values)| Self { values: pack(&of.sql, values), of: of.clone() }).collect();
+        Some((fields, values))
     }
 
     pub fn null(of: &Type) -> Self {

@@ -11,6 +11,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use meridian_pgtypes::records::{unpack, unpacked_type};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -177,6 +178,10 @@ pub(crate) fn kernel_of(
 }
 
 fn bound_type(of: &Type, enums: &Enums) -> types::Type {
+    if let Some(record) = of.sql.record() {
+        let record = types::Type::of_composite(record, enums);
+        return if matches!(of.sql, SqlType::Array(_)) { record.array() } else { record };
+    }
     let named = of.name.as_deref().and_then(|name| {
         let as_enum = |name: &str| {
             enums.0.iter().find(|of| qualified(&of.namespace, &of.name) == name).cloned().map(types::Type::Enum)
@@ -223,25 +228,26 @@ impl UserFunction {
         }
         let results =
             self.catalog.host()?.call(Calls { candidate, arguments, count }, &self.catalog, &self.environment)?;
-        array_of(results, args.return_type(), self.candidate.callee.routine.returns_set)
+        array_of(results, args.return_type(), &candidate.callee)
     }
 }
 
 /// The plan has cast an argument to its parameter's type, except for lengths and digits. The session applies those.
 fn argument_type(field: &FieldRef, wanted: &Type) -> Result<Type, SqlError> {
     let has_limits = |of: &SqlType| types::Type::of_sql(of).1.is_some();
-    if *field.data_type() == wanted.sql.arrow() && !has_limits(&wanted.sql) {
+    if wanted.sql.record().is_some() || (*field.data_type() == wanted.sql.arrow() && !has_limits(&wanted.sql)) {
         return Ok(wanted.clone());
     }
     Type::of_field(field, &Enums::default())
 }
 
 /// One value for each call. A row whose fields are all NULL is NULL itself.
-fn array_of(Results { columns, counts }: Results, of: &DataType, is_set: bool) -> Result<ArrayRef, SqlError> {
-    let mut arrays: Vec<ArrayRef> = columns.into_iter().map(|column| column.values).collect();
-    let item = if let (DataType::List(item), true) = (of, is_set) { Some(item) } else { None };
+fn array_of(Results { columns, counts }: Results, of: &DataType, callee: &Callee) -> Result<ArrayRef, SqlError> {
+    let mut arrays =
+        columns.iter().map(|column| unpack(&column.of.sql, &column.values)).collect::<Result<Vec<_>, _>>()?;
+    let item = if let (DataType::List(item), true) = (of, callee.routine.returns_set) { Some(item) } else { None };
     let values = match item.map_or(of, |item| item.data_type()) {
-        DataType::Struct(fields) => {
+        DataType::Struct(fields) if is_row(callee) => {
             let is_there = |row| arrays.iter().any(|array| array.is_valid(row));
             let nulls = (0..counts.iter().sum()).map(is_there).collect();
             Arc::new(StructArray::try_new(fields.clone(), arrays, Some(nulls))?)
@@ -283,7 +289,7 @@ impl ScalarUDFImpl for UserFunction {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         let callee = &self.candidate.callee;
-        let mut types = callee.columns().into_iter().map(|(_, of)| of.sql.arrow());
+        let mut types = callee.columns().into_iter().map(|(_, of)| unpacked_type(&of.sql));
         let row = if is_row(callee) { record_of(types) } else { types.next().unwrap_or(DataType::Utf8) };
         Ok(if callee.routine.returns_set { DataType::new_list(row, true) } else { row })
     }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::Field;
 use datafusion::sql::sqlparser::ast;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
+use meridian_planner_binder::types::Enums;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::CallName;
@@ -15,11 +17,14 @@ use meridian_planner_syntax::routines::routine::{Routine, RoutineName};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::types::modifier;
 use meridian_planner_syntax::types::sql_type;
+use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
+use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 
 use super::callee::{Callee, Candidate, Declared, no_routine};
@@ -112,10 +117,7 @@ impl StatementCatalog {
     pub fn resolve_types(&self, oid: u32, routine: Routine) -> Result<Callee, SqlError> {
         let (mut types, mut outputs) = (Vec::new(), Vec::new());
         for parameter in &routine.parameters {
-            let Declared::Value(of) = self.declared(&parameter.type_name)? else {
-                let message = format!("parameters of type {} are not supported", parameter.type_name);
-                return Err(SqlError::unsupported(message).with_hint("Pass the fields one by one, or as jsonb."));
-            };
+            let of = self.parameter_type(&parameter.type_name)?;
             if parameter.is_output() {
                 outputs.push((
                     parameter.name.clone().unwrap_or_else(|| format!("column{}", outputs.len() + 1)),
@@ -132,6 +134,19 @@ impl StatementCatalog {
         // The catalog learns the owner of a new routine only at the commit.
         let owner = if self.is_new_object(oid) { self.actor.role } else { self.view.access(oid).owner };
         Ok(Callee { oid, owner, routine, types, result })
+    }
+
+    /// A row of a table is passed as a value of a composite type with the table's columns.
+    fn parameter_type(&self, name: &str) -> Result<Type, SqlError> {
+        let declared = self.declared(name)?;
+        match (declared, Name::parse(name).ok().and_then(|name| self.resolve(&name))) {
+            (Declared::Value(of), _) => Ok(of),
+            (Declared::Row(_), Some(table)) => {
+                Ok(SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns)).into())
+            }
+            _ => Err(SqlError::unsupported(format!("parameters of type {name} are not supported"))
+                .with_hint("Create a composite type, or pass jsonb.")),
+        }
     }
 
     /// The routines of a name. The built-in `distributed_exec` is a procedure or a function, as the caller needs it.
@@ -222,22 +237,42 @@ impl StatementCatalog {
         };
         built_in.map(Declared::Value).or_else(|error| {
             let element = text.strip_suffix("[]").and_then(|element| Name::parse(element).ok());
-            if let Some(of) = element.and_then(|name| self.enums().by_name(&name).cloned()) {
+            if let Some(of) = element.as_ref().and_then(|name| self.enums().by_name(name).cloned()) {
                 return Ok(Declared::Value(Type::of_labels(&of)));
             }
-            let Ok(name) = Name::parse(text) else { return Err(error) };
-            if let Some(of) = self.domains().by_name(&name) {
-                if of.value.modifier.and_then(Modifier::enum_oid).is_some() {
-                    return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
-                }
-                let name = Some(qualified(&of.namespace, &of.name).into());
-                return Ok(Declared::Value(Type { sql: of.value.sql_type.clone(), name }));
+            let named = element.clone().or_else(|| Name::parse(text).ok());
+            if let Some(name) = named
+                && let Some(object) =
+                    self.object(&name).filter(|of| matches!(of.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
+            {
+                return self.declared_by_users(&object, &name, element.is_some()).map(Declared::Value);
             }
+            let Ok(name) = Name::parse(text) else { return Err(error) };
             match self.enums().by_name(&name) {
                 Some(of) => Ok(Declared::Value(Type::named(&qualified(&of.namespace, &of.name)))),
                 None => self.fields_of_relation(&name).map(Declared::Row).map_err(|_| error),
             }
         })
+    }
+
+    /// A domain or a composite type, or an array of one.
+    fn declared_by_users(&self, object: &Object, name: &Name, is_array: bool) -> Result<Type, SqlError> {
+        let (sql_type, brackets) =
+            if is_array { (SqlType::Array(Box::new(SqlType::Text)), "[]") } else { (SqlType::Text, "") };
+        let mut column =
+            Column { id: ColumnId(0), name: String::new(), sql_type, not_null: false, default: None, modifier: None };
+        self.resolve_type(&mut column, name)?;
+        let sql = self.type_of(&column);
+        if sql.record().is_none() && column.modifier.and_then(Modifier::type_oid).is_some() {
+            return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
+        }
+        Ok(Type { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()) })
+    }
+
+    fn type_of_field(&self, field: &Field, enums: &Enums) -> Result<Type, SqlError> {
+        let held = Type::of_field(field, enums)?;
+        let composite = Modifier::of_field(field).and_then(|of| self.composite(of.type_oid()? & !ARRAY_OID_BIT));
+        Ok(composite.map(|of| held.sql.with_record(of).into()).unwrap_or(held))
     }
 
     fn declared_like(&self, name: &str, kind: &str) -> Result<Declared, SqlError> {
@@ -271,17 +306,22 @@ impl StatementCatalog {
     }
 
     pub fn fields_of_relation(&self, name: &Name) -> Result<Fields, SqlError> {
+        if let Some(fields) =
+            self.object(name).and_then(|of| Type::from(SqlType::Record(self.composite(of.oid)?)).fields())
+        {
+            return Ok(fields);
+        }
         if let Some(view) = Relations::view(self, name.schema.as_deref(), &name.name)? {
             return Ok(view.columns.into_iter().zip(view.types.into_iter().map(Type::from)).collect());
         }
         let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();
         let enums = self.enums();
-        schema.fields().iter().map(|field| Ok((field.name().clone(), Type::of_field(field, &enums)?))).collect()
+        schema.fields().iter().map(|field| Ok((field.name().clone(), self.type_of_field(field, &enums)?))).collect()
     }
 
     pub fn fields_of_table(&self, table: &Table) -> Result<Fields, SqlError> {
         let (shown, enums) = (table.schema.columns.iter().filter(|column| !column.is_hidden()), self.enums());
-        shown.map(|column| Ok((column.name.clone(), Type::of_field(&column.field(), &enums)?))).collect()
+        shown.map(|column| Ok((column.name.clone(), self.type_of_field(&column.field(), &enums)?))).collect()
     }
 }
 

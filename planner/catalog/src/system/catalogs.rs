@@ -33,7 +33,7 @@ const ROW_ESTIMATE_UNKNOWN: i64 = -1;
 pub(super) fn constant_rows(relation: &str) -> Vec<Named> {
     match relation {
         "pg_class" => built_in().iter().map(class).collect(),
-        "pg_attribute" => built_in().iter().flat_map(attributes).collect(),
+        "pg_attribute" => built_in().iter().flat_map(|relation| attributes(relation, &[])).collect(),
         _ => Vec::new(),
     }
 }
@@ -41,7 +41,10 @@ pub(super) fn constant_rows(relation: &str) -> Vec<Named> {
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
     Some(match relation {
         "pg_class" => of_statement(catalog).iter().map(class).collect(),
-        "pg_attribute" => of_statement(catalog).iter().flat_map(attributes).collect(),
+        "pg_attribute" => {
+            let composites = enums::composites(catalog);
+            of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites)).collect()
+        }
         "pg_attrdef" => of_statement(catalog).iter().flat_map(defaults).collect(),
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_database" => vec![database(catalog)],
@@ -50,11 +53,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_type" => [enums::types(catalog), domains::types(catalog)].concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
-        "pg_depend" => members(catalog)
-            .into_iter()
-            .chain(sequences::owners(catalog))
-            .chain(domains::dependencies(catalog))
-            .collect(),
+        "pg_depend" => {
+            members(catalog).into_iter().chain(sequences::owners(catalog)).chain(enums::dependencies(catalog)).collect()
+        }
         _ => {
             return constraints::rows(catalog, relation)
                 .or_else(|| sequences::rows(catalog, relation))
@@ -69,6 +70,7 @@ fn class(relation: &RelationRow) -> Named {
         RelationKind::View => ("v", 0),
         RelationKind::Index => ("i", BTREE),
         RelationKind::Sequence => ("S", 0),
+        RelationKind::Composite => ("c", 0),
     };
     let mut row = vec![
         ("oid", relation.oid.into()),
@@ -88,17 +90,19 @@ fn class(relation: &RelationRow) -> Named {
         ("relhastriggers", relation.has_triggers.into()),
         ("relchecks", (relation.checks as i64).into()),
     ];
-    if !relation.is_view() {
+    if relation.kind == RelationKind::Composite {
+        row.push(("reltype", relation.oid.into()));
+    } else if !relation.is_view() {
         row.extend([("relam", access_method.into()), ("relfilenode", relation.oid.into())]);
     }
     row
 }
 
-fn attributes(relation: &RelationRow) -> Vec<Named> {
-    relation.columns.iter().map(|column| attribute(relation.oid, column)).collect()
+fn attributes(relation: &RelationRow, composites: &[u32]) -> Vec<Named> {
+    relation.columns.iter().map(|column| attribute(relation.oid, column, composites)).collect()
 }
 
-fn attribute(relation: u32, column: &ColumnRow) -> Named {
+fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> Named {
     let identity = match column.generated {
         Some(GeneratedKind::Identity { is_always: true }) => "a",
         Some(GeneratedKind::Identity { is_always: false }) => "d",
@@ -118,10 +122,10 @@ fn attribute(relation: u32, column: &ColumnRow) -> Named {
         ("attidentity", identity.into()),
         ("attgenerated", if matches!(column.generated, Some(GeneratedKind::Stored(_))) { "s" } else { "" }.into()),
     ];
-    let (length, by_value, align, storage, collation) = enums::layout(column.type_oid);
+    let (length, by_value, align, storage, collation) = enums::layout(column.type_oid, composites);
     row.extend([
         ("attlen", length.into()),
-        ("attndims", i32::from(is_array(column.type_oid) && column.domain.is_none()).into()),
+        ("attndims", i32::from(is_array(column.type_oid) && column.domain.is_none_or(is_array)).into()),
         ("attbyval", by_value.into()),
         ("attalign", align.into()),
         ("attstorage", storage.into()),

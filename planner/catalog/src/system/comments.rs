@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::PUBLIC_SCHEMA_OID;
+use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, TableId};
 
 use super::code::{PG_PROC, PG_TRIGGER};
@@ -21,11 +22,16 @@ pub(super) fn rows(catalog: &StatementCatalog) -> Vec<Named> {
     let row = |((oid, column), text): ((u32, ColumnId), &str)| {
         let number = match catalog.table(TableId(oid)).filter(|_| column.0 != 0) {
             Some(table) => table.schema.position_of(column)? as i64 + 1,
+            None if column.0 != 0
+                && let Some(composite) = attributes(catalog, oid) =>
+            {
+                composite.iter().position(|of| of.id == column)? as i64 + 1
+            }
             None => column.0.into(),
         };
         Some(vec![
             ("objoid", oid.into()),
-            ("classoid", (*classes.get(&oid)?).into()),
+            ("classoid", if number == 0 { *classes.get(&oid)? } else { PG_CLASS }.into()),
             ("objsubid", number.into()),
             ("description", text.into()),
         ])
@@ -38,9 +44,18 @@ pub(super) fn text(catalog: &StatementCatalog, oid: u32, number: i64) -> Option<
     let number = u16::try_from(number).ok()?;
     let column = match catalog.table(TableId(oid)).filter(|_| number != 0) {
         Some(table) => table.schema.columns.get(usize::from(number) - 1)?.id,
+        None if number != 0
+            && let Some(composite) = attributes(catalog, oid) =>
+        {
+            composite.get(usize::from(number) - 1)?.id
+        }
         None => ColumnId(number),
     };
     all(catalog).get(&(oid, column)).copied()
+}
+
+fn attributes(catalog: &StatementCatalog, oid: u32) -> Option<&[Column]> {
+    if let ObjectKind::Composite(attributes) = &catalog.object_by_oid(oid)?.kind { Some(attributes) } else { None }
 }
 
 /// All comments. pg_dump expects PostgreSQL's own on the schema `public`.
@@ -61,7 +76,7 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
     }
     classes.extend(catalog.objects().iter().map(|object| match object.kind {
         ObjectKind::Schema => (object.oid, PG_NAMESPACE),
-        ObjectKind::Enum(_) | ObjectKind::Domain(_) => (object.oid, PG_TYPE),
+        ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => (object.oid, PG_TYPE),
         ObjectKind::Routine(_) => (object.oid, PG_PROC),
         ObjectKind::Trigger(_) => (object.oid, PG_TRIGGER),
         ObjectKind::Sequence(_) | ObjectKind::View(_) => (object.oid, PG_CLASS),

@@ -116,7 +116,7 @@ fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
     rows
 }
 
-/// Routines that return the rows of a relation, and views that call routines.
+/// Routines that take or return the rows of a relation, and views that call routines.
 fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
@@ -125,12 +125,10 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
                 rows.push(between((PG_REWRITE, object.oid), (PG_PROC, called.oid), "n"));
             }
         }
-        let result = definition_of(&object).ok().and_then(|routine| routine.returns).filter(|name| name.contains('.'));
-        rows.extend(
-            result
-                .and_then(|name| relation_oid(objects, &name))
-                .map(|table| dependency(PG_PROC, object.oid, table, "n")),
-        );
+        let Ok(routine) = definition_of(&object) else { continue };
+        let names = routine.type_names().filter(|name| name.contains('.'));
+        let used: BTreeSet<u32> = names.filter_map(|name| relation_oid(objects, name)).collect();
+        rows.extend(used.into_iter().map(|table| dependency(PG_PROC, object.oid, table, "n")));
     }
     rows
 }

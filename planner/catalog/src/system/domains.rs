@@ -1,17 +1,17 @@
-//! Domains in `pg_type`, `pg_constraint`, `pg_depend` and `information_schema`.
+//! Domains in `pg_type`, `pg_constraint` and `information_schema`.
 
 use std::sync::Arc;
 
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::types::ARRAY_OID_BIT;
 
-use super::enums::layout;
-use super::relations::{schemas, type_of};
+use super::enums::{array_row, composites, layout};
+use super::relations::schemas;
 use super::types::type_row;
 use super::values::Named;
+use crate::composites::base_type;
 use crate::statement_catalog::StatementCatalog;
-
-const PG_TYPE: u32 = 1247;
 
 /// The rows that `make` gives for each domain with the OID of its schema.
 pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&Object, &Domain, u32) -> Vec<T>) -> Vec<T> {
@@ -24,37 +24,46 @@ pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&Object, &Domain
 }
 
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
+    let composites = composites(catalog);
     each(catalog, |object, Domain { value, .. }, schema| {
-        let (base, typmod) = type_of(value);
-        let (length, by_value, align, storage, collation) = layout(base);
-        let other = if length < 0 { "A" } else { "E" };
-        let (category, output, send) =
-            type_row(base).map_or((other, 3507, 3533), |of| (of.category, of.output, of.send));
-        vec![vec![
-            ("oid", object.oid.into()),
-            ("typname", object.name.as_str().into()),
-            ("typnamespace", schema.into()),
-            ("typowner", catalog.view.access(object.oid).owner.0.into()),
-            ("typlen", length.into()),
-            ("typbyval", by_value.into()),
-            ("typtype", "d".into()),
-            ("typcategory", category.into()),
-            ("typisdefined", true.into()),
-            ("typdelim", ",".into()),
-            // domain_in and domain_recv
-            ("typinput", 2597.into()),
-            ("typreceive", 2598.into()),
-            ("typoutput", output.into()),
-            ("typsend", send.into()),
-            ("typalign", align.into()),
-            ("typstorage", storage.into()),
-            ("typcollation", collation.into()),
-            ("typnotnull", value.not_null.into()),
-            ("typbasetype", value.domain_oid().unwrap_or(base).into()),
-            ("typtypmod", value.domain_oid().map_or(typmod, |_| -1).into()),
-            ("typdefaultbin", value.default.clone().into()),
-            ("typdefault", value.default.clone().into()),
-        ]]
+        let (base, typmod) = base_type(value);
+        let (length, by_value, align, storage, collation) = layout(base, &composites);
+        let other = match length {
+            _ if composites.contains(&base) => ("C", 2291, 2403),
+            ..0 => ("A", 751, 2401),
+            _ => ("E", 3507, 3533),
+        };
+        let (category, output, send) = type_row(base).map_or(other, |of| (of.category, of.output, of.send));
+        let array = array_row(catalog, object, schema, collation);
+        vec![
+            array,
+            vec![
+                ("oid", object.oid.into()),
+                ("typarray", (object.oid | ARRAY_OID_BIT).into()),
+                ("typname", object.name.as_str().into()),
+                ("typnamespace", schema.into()),
+                ("typowner", catalog.view.access(object.oid).owner.0.into()),
+                ("typlen", length.into()),
+                ("typbyval", by_value.into()),
+                ("typtype", "d".into()),
+                ("typcategory", category.into()),
+                ("typisdefined", true.into()),
+                ("typdelim", ",".into()),
+                // domain_in and domain_recv
+                ("typinput", 2597.into()),
+                ("typreceive", 2598.into()),
+                ("typoutput", output.into()),
+                ("typsend", send.into()),
+                ("typalign", align.into()),
+                ("typstorage", storage.into()),
+                ("typcollation", collation.into()),
+                ("typnotnull", value.not_null.into()),
+                ("typbasetype", value.domain_oid().unwrap_or(base).into()),
+                ("typtypmod", value.domain_oid().map_or(typmod, |_| -1).into()),
+                ("typdefaultbin", value.default.clone().into()),
+                ("typdefault", value.default.clone().into()),
+            ],
+        ]
     })
 }
 
@@ -73,22 +82,6 @@ pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {
             ]
         };
         domain.checks.iter().map(row).collect()
-    })
-}
-
-/// Without these, pg_dump may create a domain before its base type.
-pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<Named> {
-    each(catalog, |object, domain, _| {
-        let row = |base: u32| {
-            vec![
-                ("classid", PG_TYPE.into()),
-                ("objid", object.oid.into()),
-                ("refclassid", PG_TYPE.into()),
-                ("refobjid", base.into()),
-                ("deptype", "n".into()),
-            ]
-        };
-        domain.value.user_type().map(row).into_iter().collect()
     })
 }
 

@@ -1,58 +1,92 @@
-//! Enum types and their arrays in `pg_type` and `pg_enum`, and the names of all users' types.
+//! Enum and composite types in `pg_type` and `pg_enum`, and the arrays, names and dependencies of all users' types.
 
 use std::sync::Arc;
 
-use meridian_planner_binder::types::EnumType;
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::qualified;
 use meridian_proto::modifier::ARRAY_OID_BIT;
+use meridian_proto::object::{Object, ObjectKind};
 
 use super::relations::schemas;
 use super::types::type_row;
 use super::values::Named;
 use crate::statement_catalog::StatementCatalog;
 
+const PG_TYPE: u32 = 1247;
+const PG_CLASS: u32 = 1259;
+
+/// Length, passing by value, alignment, storage and collation.
+type Layout = (i16, bool, &'static str, &'static str, u32);
+
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
-    let schemas = schemas(catalog);
-    let rows = |of: &Arc<EnumType>| {
-        let schema = schemas.iter().find(|(_, name)| *name == of.namespace).map(|(oid, _)| *oid);
-        // ADBC chooses its decoder by the functions for input, output, receiving and sending.
-        let row = |oid: u32, name: String, kinds: [&str; 2], functions: [u32; 4], link: (&'static str, u32)| {
-            let (length, by_value, align, storage, _) = layout(oid);
-            vec![
-                ("oid", oid.into()),
-                ("typname", name.into()),
-                ("typnamespace", schema.into()),
-                ("typowner", catalog.view.access(of.oid).owner.0.into()),
-                ("typlen", length.into()),
-                ("typbyval", by_value.into()),
-                ("typtype", kinds[0].into()),
-                ("typcategory", kinds[1].into()),
-                ("typisdefined", true.into()),
-                ("typdelim", ",".into()),
-                ("typinput", functions[0].into()),
-                ("typoutput", functions[1].into()),
-                ("typreceive", functions[2].into()),
-                ("typsend", functions[3].into()),
-                ("typalign", align.into()),
-                ("typstorage", storage.into()),
-                ("typtypmod", (-1).into()),
-                (link.0, link.1.into()),
-            ]
+    let (schemas, composites) = (schemas(catalog), composites(catalog));
+    let rows = |of: &Arc<Object>| {
+        let (kinds, functions, relation) = match of.kind {
+            ObjectKind::Enum(_) => (["e", "E"], [3506, 3507, 3532, 3533], 0),
+            ObjectKind::Composite(_) => (["c", "C"], [2290, 2291, 2402, 2403], of.oid),
+            _ => return Vec::new(),
         };
-        let array = of.oid | ARRAY_OID_BIT;
-        [
-            row(of.oid, of.name.clone(), ["e", "E"], [3506, 3507, 3532, 3533], ("typarray", array)),
-            row(array, format!("_{}", of.name), ["b", "A"], [750, 751, 2400, 2401], ("typelem", of.oid)),
-        ]
+        let schema = schemas.iter().find(|(_, name)| *name == of.namespace).map_or(0, |(oid, _)| *oid);
+        let mut own = row(catalog, of, schema, kinds, functions, layout(of.oid, &composites));
+        own.extend([("oid", of.oid.into()), ("typname", of.name.as_str().into())]);
+        own.extend([("typarray", (of.oid | ARRAY_OID_BIT).into()), ("typrelid", relation.into())]);
+        vec![own, array_row(catalog, of, schema, 0)]
     };
-    catalog.enums().0.iter().flat_map(rows).collect()
+    catalog.objects().iter().flat_map(rows).collect()
 }
 
-/// Length, passing by value, alignment, storage and collation of a built-in type, an enum type or an array of one.
-pub(super) fn layout(oid: u32) -> (i16, bool, &'static str, &'static str, u32) {
+pub(super) fn array_row(catalog: &StatementCatalog, of: &Object, schema: u32, collation: u32) -> Named {
+    let mut row = row(catalog, of, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, "i", "x", collation));
+    row.extend([
+        ("oid", (of.oid | ARRAY_OID_BIT).into()),
+        ("typname", format!("_{}", of.name).into()),
+        ("typelem", of.oid.into()),
+    ]);
+    row
+}
+
+/// ADBC chooses its decoder by the `functions` for input, output, receiving and sending.
+fn row(
+    catalog: &StatementCatalog,
+    of: &Object,
+    schema: u32,
+    kinds: [&str; 2],
+    functions: [u32; 4],
+    layout: Layout,
+) -> Named {
+    let (length, by_value, align, storage, collation) = layout;
+    vec![
+        ("typnamespace", schema.into()),
+        ("typowner", catalog.view.access(of.oid).owner.0.into()),
+        ("typlen", length.into()),
+        ("typbyval", by_value.into()),
+        ("typtype", kinds[0].into()),
+        ("typcategory", kinds[1].into()),
+        ("typisdefined", true.into()),
+        ("typdelim", ",".into()),
+        ("typinput", functions[0].into()),
+        ("typoutput", functions[1].into()),
+        ("typreceive", functions[2].into()),
+        ("typsend", functions[3].into()),
+        ("typalign", align.into()),
+        ("typstorage", storage.into()),
+        ("typcollation", collation.into()),
+        ("typtypmod", (-1).into()),
+    ]
+}
+
+/// The OIDs of all composite types.
+pub(super) fn composites(catalog: &StatementCatalog) -> Vec<u32> {
+    catalog.objects().iter().filter(|of| matches!(of.kind, ObjectKind::Composite(_))).map(|of| of.oid).collect()
+}
+
+/// The layout of any type but a domain.
+pub(super) fn layout(oid: u32, composites: &[u32]) -> Layout {
     match type_row(oid) {
         Some(of) => (of.length, of.by_value, of.align, of.storage, of.collation),
+        None if composites.contains(&oid) => (-1, false, "d", "x", 0),
         None if oid & ARRAY_OID_BIT == 0 => (4, true, "i", "p", 0),
         None => (-1, false, "i", "x", 0),
     }
@@ -75,21 +109,43 @@ pub(super) fn labels(catalog: &StatementCatalog) -> Vec<Named> {
     rows
 }
 
-pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
-    if let Some(element) = name.strip_suffix("[]") {
-        return Some(catalog.enums().by_name(&Name::parse(element).ok()?)?.oid | ARRAY_OID_BIT);
+/// Without these, pg_dump may create a type before the types of its parts.
+pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in catalog.objects() {
+        let is_composite = matches!(object.kind, ObjectKind::Composite(_));
+        let row = |number: i32, used: u32, kind: &str| -> Named {
+            vec![
+                ("classid", if is_composite { PG_CLASS } else { PG_TYPE }.into()),
+                ("objid", object.oid.into()),
+                ("objsubid", if is_composite { number } else { 0 }.into()),
+                ("refclassid", PG_TYPE.into()),
+                ("refobjid", used.into()),
+                ("deptype", kind.into()),
+            ]
+        };
+        rows.extend(is_composite.then(|| row(0, object.oid, "i")));
+        rows.extend((1..).zip(object.parts()).filter_map(|(number, part)| Some(row(number, part.user_type()?, "n"))));
     }
-    let name = Name::parse(name).ok()?;
-    catalog.enums().by_name(&name).map(|of| of.oid).or_else(|| Some(catalog.domains().by_name(&name)?.oid))
+    rows
+}
+
+/// A user's type by its own OID, or by that of its arrays.
+pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<Object>> {
+    catalog.object_by_oid(oid & !ARRAY_OID_BIT).filter(|object| object.is_type())
+}
+
+pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
+    let (element, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
+    catalog.object(&Name::parse(element).ok()?).filter(|object| object.is_type()).map(|object| object.oid | bit)
 }
 
 pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
-    let brackets = if oid & ARRAY_OID_BIT == 0 { "" } else { "[]" };
-    let of_enum = catalog.enums().by_oid(oid & !ARRAY_OID_BIT).map(|of| of.shown() + brackets);
-    of_enum.or_else(|| Some(catalog.domains().by_oid(oid)?.shown()))
+    let Object { namespace, name, .. } = user_type(catalog, oid)?.as_ref();
+    let shown = if catalog.finds(namespace, name) { quote_identifier(name) } else { qualified(namespace, name) };
+    Some(shown + if oid & ARRAY_OID_BIT == 0 { "" } else { "[]" })
 }
 
 pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
-    let of_enum = catalog.enums().by_oid(oid & !ARRAY_OID_BIT).map(|of| of.is_visible);
-    of_enum.or_else(|| Some(catalog.domains().by_oid(oid)?.is_visible))
+    user_type(catalog, oid).map(|of| catalog.finds(&of.namespace, &of.name))
 }

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use meridian_planner_binder::types::{DomainType, Enums};
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_binder::types::DomainType;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
 use meridian_proto::object::Object;
 
 use super::domains;
+use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{type_name, type_row};
 use super::values::{Named, yes_or_no};
@@ -43,13 +43,12 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
         "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(catalog, &relation)).collect(),
         "domains" => {
-            let (enums, all_domains) = (catalog.enums(), catalog.domains());
+            let all_domains = catalog.domains();
             domains::each(catalog, |object, domain, _| {
                 let default = [("domain_default", domain.value.default.clone().into()), ("dtd_identifier", "1".into())];
                 let of_type = described(
-                    database,
+                    catalog,
                     &ColumnRow::of_value(&domain.value, None),
-                    &enums,
                     domain.value.domain_oid().and_then(|oid| all_domains.by_oid(oid)),
                 );
                 vec![[domain_named(database, &object.namespace, &object.name), of_type, default.into()].concat()]
@@ -166,7 +165,7 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
 }
 
 fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
-    let (database, enums) = (catalog.database.as_str(), catalog.enums());
+    let database = catalog.database.as_str();
     let domains = catalog.domains();
     let row = |column: &ColumnRow| {
         let domain = column.domain.and_then(|oid| domains.by_oid(oid));
@@ -191,7 +190,7 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
             ("is_updatable", yes_or_no(relation.is_table()).into()),
         ]);
         let below = domain.and_then(|of| domains.by_oid(of.value.domain_oid()?));
-        row.extend(described(database, column, &enums, below));
+        row.extend(described(catalog, column, below));
         row.extend(domain.into_iter().flat_map(|of| domain_named(database, &of.namespace, &of.name)));
         row
     };
@@ -199,7 +198,8 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
 }
 
 /// The facts about the type of a column or a domain. A domain over another one, `below`, is described by that.
-fn described(database: &str, column: &ColumnRow, enums: &Enums, below: Option<&Arc<DomainType>>) -> Named {
+fn described(catalog: &StatementCatalog, column: &ColumnRow, below: Option<&Arc<DomainType>>) -> Named {
+    let database = catalog.database.as_str();
     let named = |data_type: String, schema: &str, name: String| -> Named {
         vec![
             ("data_type", data_type.into()),
@@ -211,8 +211,9 @@ fn described(database: &str, column: &ColumnRow, enums: &Enums, below: Option<&A
     if let Some(below) = below {
         return named("USER-DEFINED".to_owned(), &below.namespace, below.name.clone());
     }
-    let (data_type, schema, name) = match enums.by_oid(column.type_oid & !ARRAY_OID_BIT) {
-        Some(of) if of.oid == column.type_oid => ("USER-DEFINED".to_owned(), of.namespace.as_str(), of.name.clone()),
+    let oid = column.domain.filter(|oid| oid & ARRAY_OID_BIT != 0).unwrap_or(column.type_oid);
+    let (data_type, schema, name) = match user_type(catalog, oid) {
+        Some(of) if of.oid == oid => ("USER-DEFINED".to_owned(), of.namespace.as_str(), of.name.clone()),
         Some(of) => ("ARRAY".to_owned(), of.namespace.as_str(), format!("_{}", of.name)),
         None => (data_type(column), "pg_catalog", short_name(column).to_owned()),
     };

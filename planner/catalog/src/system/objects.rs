@@ -1,5 +1,6 @@
 //! Looks up objects by name and OID, for types such as `regclass`.
 
+use std::sync::Arc;
 use std::sync::OnceLock;
 
 use meridian_planner_base::catalog_types::CatalogType;
@@ -9,6 +10,7 @@ use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::RoleId;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};
+use meridian_proto::types::RecordType;
 
 use super::definitions::PG_CATALOG;
 use super::fixed::{FunctionRow, functions};
@@ -90,6 +92,14 @@ impl StatementObjects {
 impl Objects for StatementObjects {
     fn domains(&self) -> Domains {
         self.catalog.domains()
+    }
+
+    fn composite(&self, oid: u32) -> Option<Arc<RecordType>> {
+        self.catalog.composite(oid)
+    }
+
+    fn composite_named(&self, name: &Name) -> Option<Arc<RecordType>> {
+        self.catalog.composite(self.catalog.object(name)?.oid)
     }
 
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {

@@ -6,12 +6,11 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
-use meridian_planner_base::catalog_types::CatalogType;
+
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
-use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass};
 use meridian_proto::schema::Column;
@@ -20,6 +19,7 @@ use meridian_proto::{RoleId, SqlType, TableId};
 
 use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
 use crate::actor::{access_list, role_name};
+use crate::composites::base_type;
 use crate::relation::INTERNAL;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 use crate::timescale::cluster_views::{CLUSTER_VIEWS, MERIDIAN_INFORMATION, TIMESCALEDB_EXPERIMENTAL};
@@ -45,6 +45,8 @@ pub(super) enum RelationKind {
     View,
     Index,
     Sequence,
+    /// The attributes of a composite type. The relation has the type's OID.
+    Composite,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +94,7 @@ impl RelationKind {
             Self::View => "view",
             Self::Index => "index",
             Self::Sequence => "sequence",
+            Self::Composite => "composite type",
         }
     }
 }
@@ -240,6 +243,9 @@ impl RelationRow {
         let (kind, columns) = match &object.kind {
             ObjectKind::View(view) => (RelationKind::View, numbered(ColumnRow::of_view(view))),
             ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
+            ObjectKind::Composite(attributes) => {
+                (RelationKind::Composite, numbered(attributes.iter().map(|of| ColumnRow::of_value(of, None))))
+            }
             _ => return None,
         };
         Some(Self::new(object.oid, schema, &object.name, kind, columns))
@@ -272,16 +278,6 @@ fn shown_default(text: &str) -> String {
     }
 }
 
-/// OID and modifier of a column's type, or of the base type of its domain.
-pub(super) fn type_of(column: &Column) -> (u32, i32) {
-    match column.base_modifier() {
-        Some(Modifier::Enum(oid)) => (oid, -1),
-        Some(Modifier::Name) if column.sql_type == SqlType::Text => (CatalogType::Name.oid(), -1),
-        Some(Modifier::Name) => (CatalogType::NameArray.oid(), -1),
-        other => (column.sql_type.oid(), other.map_or_else(|| column.sql_type.typmod(), Modifier::typmod)),
-    }
-}
-
 fn numbered(columns: impl Iterator<Item = ColumnRow>) -> Vec<ColumnRow> {
     (1..).zip(columns).map(|(number, column)| ColumnRow { number, ..column }).collect()
 }
@@ -301,8 +297,8 @@ impl ColumnRow {
         Self {
             number: 0,
             name: column.name.clone(),
-            type_oid: type_of(column).0,
-            typmod: type_of(column).1,
+            type_oid: base_type(column).0,
+            typmod: base_type(column).1,
             domain: column.domain_oid(),
             not_null: column.not_null,
             default,

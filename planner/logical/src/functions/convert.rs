@@ -80,7 +80,7 @@ pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Res
         Some((value, given)) => (value, Some(given)),
         None => (value.clone(), SqlType::of_arrow(&value.data_type())),
     };
-    let needs_text = |of: &SqlType| matches!(of, SqlType::Numeric(_)) || needs_type(of);
+    let needs_text = |of: &SqlType| matches!(of, SqlType::Numeric(_)) || needs_type(of) || of.record().is_some();
     let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted)) else {
         return value.cast_to(&wanted.arrow());
     };

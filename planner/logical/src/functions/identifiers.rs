@@ -15,6 +15,8 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::types::Domains;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::types::RecordType;
 
 /// Looks up catalog objects for a statement.
 pub trait Objects: fmt::Debug + Send + Sync {
@@ -28,6 +30,15 @@ pub trait Objects: fmt::Debug + Send + Sync {
     /// A plan that is to be cached knows no domains, since their constraints may change.
     fn domains(&self) -> Domains {
         Domains::default()
+    }
+
+    /// The composite type with this OID. A plan that is to be cached knows none, since their attributes may change.
+    fn composite(&self, _oid: u32) -> Option<Arc<RecordType>> {
+        None
+    }
+
+    fn composite_named(&self, _name: &Name) -> Option<Arc<RecordType>> {
+        None
     }
 }
 

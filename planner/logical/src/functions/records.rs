@@ -14,9 +14,9 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_hyperfunctions::properties::Properties;
 use meridian_hyperfunctions::string_budget::column_of;
-use meridian_planner_base::error::SqlError;
+use meridian_pgtypes::{records as packing, split_record};
 use meridian_planner_base::errors::external;
-use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
+use meridian_proto::SqlType;
 
 pub(crate) const ROW_OF: &str = "row_of";
 
@@ -45,17 +45,31 @@ pub(crate) fn row_key() -> ScalarUDF {
     function(Kind::Key, DataType::Binary)
 }
 
+/// `(records)`: values of a composite type, or arrays of them, as tables and results hold them.
+pub(crate) fn pack(of: SqlType) -> ScalarUDF {
+    let result = of.arrow();
+    function(Kind::Pack(of), result)
+}
+
+/// `(texts)`: the reverse of [`pack`].
+pub(crate) fn unpack(of: SqlType) -> ScalarUDF {
+    let result = packing::unpacked_type(&of);
+    function(Kind::Unpack(of), result)
+}
+
 fn function(kind: Kind, result: DataType) -> ScalarUDF {
     ScalarUDF::from(Records { kind, result, signature: Signature::variadic_any(Volatility::Immutable) })
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     Row,
     Field,
     Write,
     Read,
     Key,
+    Pack(SqlType),
+    Unpack(SqlType),
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -67,7 +81,7 @@ pub(crate) struct Records {
 
 impl Properties for Records {
     fn is_total(&self) -> bool {
-        self.kind != Kind::Read
+        !matches!(self.kind, Kind::Read | Kind::Unpack(_))
     }
 
     fn is_lasting(&self) -> bool {
@@ -83,6 +97,8 @@ impl ScalarUDFImpl for Records {
             Kind::Write => "record_out",
             Kind::Read => "record_in",
             Kind::Key => "row_key",
+            Kind::Pack(_) => "record_pack",
+            Kind::Unpack(_) => "record_unpack",
         }
     }
 
@@ -98,7 +114,7 @@ impl ScalarUDFImpl for Records {
         let is_constant = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if is_constant { 1 } else { args.number_rows };
         let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
-        let result = match (self.kind, &self.result) {
+        let result = match (&self.kind, &self.result) {
             _ if rows == 0 => new_null_array(&self.result, 0),
             (Kind::Row, DataType::Struct(fields)) => records(fields, &columns)?,
             (Kind::Row, other) => return internal_err!("{other} is no record"),
@@ -106,6 +122,8 @@ impl ScalarUDFImpl for Records {
             (Kind::Write, _) => write(&columns)?,
             (Kind::Read, _) => read(&columns[0], number(&columns[1])?)?,
             (Kind::Key, _) => keys(&columns)?,
+            (Kind::Pack(of), held) => cast(&packing::pack(of, &columns[0]), held)?,
+            (Kind::Unpack(of), held) => cast(&packing::unpack(of, &columns[0]).map_err(external)?, held)?,
         };
         if is_constant {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -175,40 +193,9 @@ fn is_blank(letter: char) -> bool {
 fn read(texts: &ArrayRef, count: usize) -> Result<ArrayRef> {
     let (texts, mut lists) = (cast(texts, &DataType::Utf8)?, ListBuilder::new(StringBuilder::new()));
     for text in texts.as_string::<i32>() {
-        let fields = |text: &str| {
-            fields_in(text, count).map_err(|detail| {
-                let message = format!("malformed record literal: \"{text}\"");
-                external(SqlError::new(INVALID_TEXT_REPRESENTATION, message).with_detail(detail))
-            })
-        };
-        lists.append_option(text.map(fields).transpose()?);
+        let lossy = |field: Option<Vec<u8>>| field.map(|field| String::from_utf8_lossy(&field).into_owned());
+        let fields = |text: &str| split_record(text.as_bytes(), count, false).map(|all| all.into_iter().map(lossy));
+        lists.append_option(text.map(fields).transpose().map_err(external)?);
     }
     Ok(Arc::new(lists.finish()))
-}
-
-/// Fails with the detail of PostgreSQL's error.
-fn fields_in(text: &str, count: usize) -> Result<Vec<Option<String>>, &'static str> {
-    const END: &str = "Unexpected end of input.";
-    let rest = text.trim_start_matches(is_blank).strip_prefix('(').ok_or("Missing left parenthesis.")?;
-    let (mut letters, mut fields) = (rest.chars().peekable(), Vec::with_capacity(count));
-    for position in 0..count {
-        if position > 0 && letters.next() != Some(',') {
-            return Err("Too few columns.");
-        }
-        let (mut field, mut is_quoted) = (None::<String>, false);
-        while is_quoted || !matches!(letters.peek(), Some(',' | ')')) {
-            let field = field.get_or_insert_default();
-            match letters.next().ok_or(END)? {
-                '\\' => field.push(letters.next().ok_or(END)?),
-                '"' if is_quoted && letters.next_if_eq(&'"').is_some() => field.push('"'),
-                '"' => is_quoted = !is_quoted,
-                letter => field.push(letter),
-            }
-        }
-        fields.push(field);
-    }
-    if letters.next() != Some(')') {
-        return Err("Too many columns.");
-    }
-    if letters.all(is_blank) { Ok(fields) } else { Err("Junk after right parenthesis.") }
 }

@@ -303,6 +303,7 @@ fn oid_of(of: &Type) -> u32 {
         (_, Some(of)) => of.oid(),
         (Type::Unknown, _) => UNKNOWN,
         _ if let Some(oid) = of.enum_oid() => oid,
+        _ if of.composite().is_some() => of.sql_type(None).oid(),
         (Type::Record(_), _) => RECORD,
         (Type::Char, _) => meridian_proto::SqlType::Char(1).oid(),
         (array, _) if matches!(array.innermost(), Type::Record(_)) => RECORDS,

@@ -28,7 +28,9 @@ impl Lowering<'_> {
         }
         match &expr.node {
             Node::Column(column) => {
-                self.seen(column.up, |frame| frame.relations.get(&column.relation)?.get(column.position))
+                let value =
+                    self.seen(column.up, |frame| frame.relations.get(&column.relation)?.get(column.position))?;
+                self.unpacked(value, &expr.of)
             }
             Node::Aggregate { up, index } => self.seen(*up, |frame| frame.aggregates.get(*index)),
             Node::Window(index) => self.seen(0, |frame| frame.windows.get(*index)),

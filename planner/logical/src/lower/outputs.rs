@@ -76,6 +76,9 @@ impl Lowering<'_> {
     /// Lengths, digits of times and labels are checked when the row is built, where errors can name the column.
     fn assigned(&mut self, value: Value, from: &Field, column: &Field) -> Result<Value> {
         check_dimensions(&value.data_type)?;
+        if column.of.composite().is_some() {
+            return self.assigned_record(value, from, &column.of);
+        }
         let typmod = column.typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
         let of = if matches!(column.of, Type::Char | Type::Enum(_)) { &Type::Text } else { &column.of };
         let value = self.cast(value, from.into(), Typed { of, typmod })?;
@@ -88,6 +91,17 @@ impl Lowering<'_> {
         self.represent(value, &Typed::from(column).arrow())
     }
 
+    fn assigned_record(&mut self, value: Value, from: &Field, to: &Type) -> Result<Value> {
+        let unlimited = to.without_lengths();
+        let value = self.cast(value, from.into(), Typed::plain(&unlimited))?;
+        let packed = self.packed(value, to)?;
+        if unlimited == *to {
+            return Ok(packed);
+        }
+        // Only the reader of a record's text checks the lengths of its fields.
+        self.unpacked(packed, to).and_then(|checked| self.packed(checked, to))
+    }
+
     /// Values that only the catalog or a plan can format leave the plan as texts.
     fn written_out(&mut self, value: Value, field: &Field) -> Result<(Value, OutputColumn)> {
         let is_written = |of: &Type| match of {
@@ -95,6 +109,9 @@ impl Lowering<'_> {
             other => matches!(other, Type::Record(_) | Type::Foreign(_)),
         };
         let value = match &field.of {
+            of if of.composite().is_some() && of.element().is_none_or(|element| element.element().is_none()) => {
+                self.packed(value, of)?
+            }
             Type::Array(element) if is_written(element.innermost()) => self.outputs(value, field.into())?,
             of if is_written(of) => self.output(value, field.into())?,
             _ => value,

@@ -1,11 +1,15 @@
 //! Records, which are Arrow structs.
 
+use std::sync::Arc;
+
 use arrow::datatypes::DataType;
 use datafusion::logical_expr::{Expr, Operator, lit};
-use meridian_planner_binder::types::{Record, record_of};
+use meridian_planner_binder::types::{Record, Type, record_of};
+use meridian_proto::SqlType;
 
 use super::value::joined;
 use super::{Lowering, Result, Value, lost};
+use crate::functions::convert::{from_text, to_text};
 use crate::functions::records::{self, ROW_OF};
 
 impl Lowering<'_> {
@@ -57,6 +61,19 @@ impl Lowering<'_> {
         })
     }
 
+    /// A value of a composite type, or an array of them, as tables and results hold it.
+    pub(super) fn packed(&mut self, value: Value, of: &Type) -> Result<Value> {
+        self.invoke(&records::pack(of.sql_type(None)), vec![value])
+    }
+
+    /// A column's value as plans hold it.
+    pub(super) fn unpacked(&mut self, value: Value, of: &Type) -> Result<Value> {
+        match of.composite().map(|_| of.sql_type(None)) {
+            Some(packed) if packed.arrow() == value.data_type => self.invoke(&records::unpack(packed), vec![value]),
+            _ => Ok(value),
+        }
+    }
+
     pub(super) fn cast_record(&mut self, record: Value, from: &Record, to: &Record) -> Result<Value> {
         self.with_fields(record, |lowering, is_there, fields| {
             let types = from.fields.iter().zip(&to.fields);
@@ -75,6 +92,14 @@ impl Lowering<'_> {
     }
 
     pub(super) fn read_record(&mut self, text: Value, of: &Record) -> Result<Value> {
+        // A field that is too long is refused, where a cast would cut it.
+        let text = match &of.composite {
+            Some(of) => {
+                let (of, format) = (SqlType::Record(Arc::clone(of)), &self.statement.environment.format);
+                Value::text(to_text(from_text(text.expr, of.clone(), format), of, &Arc::default()))
+            }
+            None => text,
+        };
         let texts = self.invoke(&records::record_in(), vec![text, Value::constant(of.fields.len() as u64)])?;
         self.once(texts, |lowering, texts| {
             let mut fields = Vec::with_capacity(of.fields.len());

@@ -24,11 +24,13 @@ use meridian_proto::packed::range::{Bound, Point, Range};
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::NUMERIC_UNLIMITED;
+use meridian_proto::types::{ARRAY_OID_BIT, RecordField};
 
 use super::{Column, Encoder};
 use crate::calendar::{TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, US_PER_SECOND};
 use crate::datetime::RecentHour;
 use crate::format::Format;
+use crate::types::array::NAME_OID;
 use crate::types::numeric;
 
 /// `pg_type.oid` of the type `oid`.
@@ -78,6 +80,13 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
             _ => return None,
         },
         SqlType::Json => Column::Text(array.as_string_opt::<i32>()?.clone()),
+        SqlType::Record(of) => match array.as_struct_opt() {
+            Some(records) => Column::Record {
+                fields: of.fields.iter().zip(records.columns()).map(|field| field_of(field, format)).collect(),
+                is_short: false,
+            },
+            None => Column::Text(array.as_string_opt::<i32>()?.clone()),
+        },
         SqlType::Packed(of) => packed(*of, array.as_binary_opt()?, format)?,
         SqlType::Jsonb => Column::Jsonb(array.as_string_opt::<i32>()?.clone()),
         SqlType::Timestamptz => {
@@ -96,11 +105,21 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
             let list = array.as_list_opt::<i32>()?;
             Column::Array {
                 offsets: list.offsets().clone(),
-                elements: Box::new(Encoder::new(element, list.values(), format)),
+                elements: Box::new(Encoder::of_unpacked(element, list.values(), format)),
                 element_oid: if *list.values().data_type() == DataType::UInt32 { OID_OID } else { element.oid() },
             }
         }
     })
+}
+
+fn field_of((field, values): (&RecordField, &ArrayRef), format: &Format) -> (Encoder, u32) {
+    /// OID of `name[]`.
+    const NAMES_OID: u32 = 1003;
+    let element_oid = match field.oid {
+        NAMES_OID => Some(NAME_OID),
+        oid => (oid & ARRAY_OID_BIT != 0).then_some(oid & !ARRAY_OID_BIT),
+    };
+    (Encoder::of_unpacked(&field.sql_type, values, format).with_element_oid(element_oid), field.oid)
 }
 
 fn packed(of: Packed, values: &BinaryArray, format: &Format) -> Option<Column> {
@@ -113,7 +132,7 @@ fn packed(of: Packed, values: &BinaryArray, format: &Format) -> Option<Column> {
     let ranges: Vec<Range> = values.iter().map(|bytes| bytes.and_then(Range::decode).unwrap_or(Range(None))).collect();
     let ends = |pick: fn(&(Bound, Bound)) -> &Bound| {
         let points = Point::array(ranges.iter().map(|range| pick(range.0.as_ref()?).point()), &subtype.arrow());
-        Some(Encoder::new(&subtype, &points.ok()?, format))
+        Some(Encoder::of_unpacked(&subtype, &points.ok()?, format))
     };
     let ends = Box::new([ends(|of| &of.0)?, ends(|of| &of.1)?]);
     Some(Column::Range(ranges, ends))
@@ -271,7 +290,7 @@ fn rendered(array: &ArrayRef, format: &Format) -> Column {
     let encoder = natural.and_then(|natural| Some((exact(&natural, array, format)?, natural)));
     let texts: StringArray = match encoder {
         Some((_, natural)) => {
-            let encoder = Encoder::new(&natural, array, format);
+            let encoder = Encoder::of_unpacked(&natural, array, format);
             let mut out = bytes::BytesMut::new();
             let text = |row| {
                 (!encoder.is_null(row)).then(|| {

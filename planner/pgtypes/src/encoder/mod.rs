@@ -3,12 +3,16 @@
 mod kindred;
 mod short;
 
+use std::sync::Arc;
+
 use arrow::array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, FixedSizeBinaryArray, Float32Array,
     Float64Array, Int16Array, Int32Array, Int64Array, IntervalMonthDayNanoArray, LargeBinaryArray, LargeStringArray,
     StringArray, StringViewArray, Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array,
 };
+use arrow::array::{AsArray, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::datatypes::Field;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
 use meridian_proto::packed::network::Network;
@@ -22,7 +26,7 @@ use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, Format};
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
-use crate::types::{network, range as ranges};
+use crate::types::{network, range as ranges, record};
 
 pub(crate) use short::SHORT_BYTES;
 
@@ -78,13 +82,17 @@ pub(crate) enum Column {
         elements: Box<Encoder>,
         element_oid: u32,
     },
+    /// The fields of records, each with the OID of its type.
+    Record {
+        fields: Vec<(Encoder, u32)>,
+        /// Whether texts lack the NULLs at their end.
+        is_short: bool,
+    },
 }
 
 impl Encoder {
-    /// An encoder for the values of `array` as `sql_type`. It also accepts arrays that DataFusion returns instead of
-    /// the type's own: other widths, units and scales, views and dictionaries.
-    #[must_use]
-    pub fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+    /// Like [`Self::new`], for values whose records are structs.
+    pub(crate) fn of_unpacked(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
         Self {
             column: kindred::column_of(sql_type, array, format),
             nulls: array.logical_nulls(),
@@ -152,6 +160,10 @@ impl Encoder {
             }
             Column::Range(values, ends) => ranges::write(&values[row], |end, out| ends[end].text(row, out), out),
             Column::Array { offsets, elements, .. } => elements.array_text(range(offsets, row), out),
+            Column::Record { fields, is_short } => {
+                let nulls = fields.iter().rev().take_while(|(values, _)| *is_short && values.is_null(row)).count();
+                record_text(&fields[..fields.len() - nulls], row, out);
+            }
         }
     }
 
@@ -212,6 +224,13 @@ impl Encoder {
             Column::Array { offsets, elements, element_oid } => {
                 elements.array_binary(range(offsets, row), *element_oid, out);
             }
+            Column::Record { fields, .. } => {
+                out.put_i32(i32::try_from(fields.len()).unwrap_or(i32::MAX));
+                for (values, oid) in fields {
+                    out.put_u32(*oid);
+                    values.binary_field(row, out);
+                }
+            }
             Column::Text(_) | Column::LargeText(_) | Column::TextView(_) | Column::Char(..) => self.text(row, out),
         }
     }
@@ -235,6 +254,18 @@ impl Encoder {
         write(self, row, out);
         let length = i32::try_from(out.len() - start - 4).unwrap_or(i32::MAX);
         out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+    }
+
+    /// Leaves out the NULLs at the end of all records.
+    fn shorten(&mut self) {
+        match &mut self.column {
+            Column::Array { elements, .. } => elements.shorten(),
+            Column::Record { fields, is_short } => {
+                *is_short = true;
+                fields.iter_mut().for_each(|(values, _)| values.shorten());
+            }
+            _ => {}
+        }
     }
 
     fn array_text(&self, rows: std::ops::Range<usize>, out: &mut BytesMut) {
@@ -276,20 +307,52 @@ impl Encoder {
     }
 }
 
+fn record_text(fields: &[(Encoder, u32)], row: usize, out: &mut BytesMut) {
+    out.put_u8(b'(');
+    let mut text = BytesMut::new();
+    for (position, (values, _)) in fields.iter().enumerate() {
+        out.put_bytes(b',', usize::from(position > 0));
+        if !values.is_null(row) {
+            text.clear();
+            values.text(row, &mut text);
+            record::write_field(&text, out);
+        }
+    }
+    out.put_u8(b')');
+}
+
 fn range(offsets: &OffsetBuffer<i32>, row: usize) -> std::ops::Range<usize> {
     // Offsets of a valid array are never negative.
     offsets[row] as usize..offsets[row + 1] as usize
 }
 
-/// The text form of one value, `None` for NULL.
+/// Values as tables hold them: each struct becomes its text under the default settings, without the NULLs at its end.
 #[must_use]
-pub fn to_text(sql_type: &SqlType, array: &ArrayRef, row: usize, format: &Format) -> Option<String> {
-    let one = array.slice(row, 1);
-    let encoder = Encoder::new(sql_type, &one, format);
-    if encoder.is_null(0) {
-        return None;
+pub fn pack(sql_type: &SqlType, values: &ArrayRef) -> ArrayRef {
+    match (sql_type, values.as_list_opt::<i32>()) {
+        (SqlType::Array(element), Some(lists)) if sql_type.record().is_some() => {
+            with_elements(lists, pack(element, lists.values()))
+        }
+        (SqlType::Record(of), _) if values.as_struct_opt().is_some() => {
+            let (mut encoder, mut out) = (Encoder::of_unpacked(sql_type, values, &Format::default()), BytesMut::new());
+            // Routines cast the text of a relation's row, so it must be complete.
+            if of.oid != 0 {
+                encoder.shorten();
+            }
+            let text = |row| {
+                out.clear();
+                encoder.text(row, &mut out);
+                values.is_valid(row).then(|| String::from_utf8_lossy(&out).into_owned())
+            };
+            Arc::new((0..values.len()).map(text).collect::<StringArray>())
+        }
+        _ => Arc::clone(values),
     }
-    let mut out = BytesMut::new();
-    encoder.text(0, &mut out);
-    Some(String::from_utf8_lossy(&out).into_owned())
+}
+
+/// The same lists over other elements.
+#[must_use]
+pub fn with_elements(lists: &ListArray, elements: ArrayRef) -> ArrayRef {
+    let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
+    Arc::new(ListArray::new(item, lists.offsets().clone(), elements, lists.nulls().cloned()))
 }

@@ -272,7 +272,7 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
 }
 
 /// Name of a type in messages, without its modifier. Unknown OIDs give `???`, as in PostgreSQL.
-fn type_name(oid: u32) -> &'static str {
+pub(super) fn type_name(oid: u32) -> &'static str {
     match oid {
         16 => "boolean",
         17 => "bytea",
@@ -299,7 +299,7 @@ fn type_name(oid: u32) -> &'static str {
     }
 }
 
-const NAME_OID: u32 = 19;
+pub(crate) const NAME_OID: u32 = 19;
 /// Most dimensions of an array in PostgreSQL.
 const DIMENSIONS_MAX: i32 = 6;
 
@@ -307,7 +307,7 @@ fn insufficient() -> ValueError {
     ValueError::new(PROTOCOL_VIOLATION, "insufficient data left in message")
 }
 
-fn take_i32(rest: &mut &[u8]) -> Result<i32, ValueError> {
+pub(super) fn take_i32(rest: &mut &[u8]) -> Result<i32, ValueError> {
     let (number, after) = rest.split_first_chunk::<4>().ok_or_else(|| ValueError::binary_length(rest.len(), 4))?;
     *rest = after;
     Ok(i32::from_be_bytes(*number))

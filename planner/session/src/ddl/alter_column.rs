@@ -47,7 +47,11 @@ impl Session {
             catalog.resolve_type(&mut column, name)?;
         }
         if let Some(sequence) = &new.sequence {
-            self.keep_new_object(sequence_for(&table, &mut column, sequence, None, catalog), catalog).await?;
+            self.keep_new_object(
+                sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog),
+                catalog,
+            )
+            .await?;
         }
         let has_values = column.default.as_ref().is_some_and(|text| text != "NULL")
             || new.generated.is_some()
@@ -206,7 +210,7 @@ impl Session {
             );
         };
         match change {
-            IdentityChange::Restart(options) => {
+            IdentityChange::Options(options) => {
                 return self.change_object(&sequence, &ObjectChange::Sequence(options.clone()), catalog).await;
             }
             IdentityChange::SetAlways(is_always) => {

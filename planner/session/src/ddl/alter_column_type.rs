@@ -19,7 +19,7 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
-use super::constraints::{check_sortable, keys_of};
+use super::constraints::{check_sortable, check_spelling, keys_of};
 use super::{column_mut, named_column};
 use crate::dml::copy_condition::loose_columns;
 use crate::session::Session;
@@ -123,6 +123,7 @@ impl Session {
             }
         }
         keys_of(&after).try_for_each(|(key, _)| check_sortable(&after, &key.columns))?;
+        keys_of(&after).try_for_each(|(key, _)| check_spelling(&after, &key.columns, &catalog))?;
         self.check_expressions(&after, &catalog)
     }
 
@@ -218,8 +219,9 @@ fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatal
         if let Some(name) = &change.user_type {
             catalog.resolve_type(&mut new, name)?;
         }
-        let are_kept =
-            is_wider(&old.sql_type, &new.sql_type) && (new.modifier.is_none() || new.modifier == old.modifier);
+        // The text of a composite value depends on the session, unlike the stored one.
+        let is_looser = new.modifier.is_none() && catalog.type_of(&old).record().is_none();
+        let are_kept = is_wider(&old.sql_type, &new.sql_type) && (is_looser || new.modifier == old.modifier);
         let value = change.using.clone().or_else(|| (!are_kept).then(|| quote_identifier(&old.name)));
         retyped.push(Retyped { old, new, value });
     }

@@ -6,8 +6,8 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{AlterObject, Dropped, ObjectChange};
-use meridian_planner_syntax::statements::constraints::renamed_words;
 use meridian_planner_syntax::statements::roles::RoleSpec;
 use meridian_proto::ColumnId;
 use meridian_proto::command::Command;
@@ -20,7 +20,6 @@ use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::{next_value_of, relation_name};
 use super::dependents::takes_values_of;
-use super::domains::check_renamable;
 use super::objects::{no_object, owned_object, owning_column};
 use super::{column_mut, done};
 use crate::session::Session;
@@ -44,6 +43,9 @@ impl Session {
                 ObjectChange::Domain(actions) => {
                     Box::pin(self.alter_domain(&object, actions, &catalog, cancel)).await?
                 }
+                ObjectChange::Attributes(actions) if matches!(object.kind, ObjectKind::Composite(_)) => {
+                    self.alter_attributes(&object, actions, cancel).await?
+                }
                 change => self.change_object(&object, change, &catalog).await?,
             }
         } else {
@@ -60,6 +62,15 @@ impl Session {
     ) -> Result<(), SqlError> {
         match (change, &object.kind) {
             (ObjectChange::Rename(to), _) => self.move_object(object, &object.namespace, to, catalog).await,
+            (ObjectChange::Move(schema), _) => {
+                let namespace =
+                    catalog.namespace_for_new(&Name { schema: Some(schema.clone()), name: object.name.clone() })?;
+                if namespace == object.namespace {
+                    Ok(())
+                } else {
+                    self.move_object(object, &namespace, &object.name, catalog).await
+                }
+            }
             (ObjectChange::Own(owner), _) => {
                 self.give_to(owner, relation_name(&object.namespace, &object.name), catalog)
             }
@@ -107,23 +118,22 @@ impl Session {
         name: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        catalog.check_free(namespace, name)?;
-        if matches!(object.kind, ObjectKind::Domain(_)) {
-            check_renamable(object, catalog)?;
-        }
+        catalog.check_free(namespace, name).map_err(|taken| match object.is_type() {
+            true => SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists")),
+            false => taken,
+        })?;
         let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
+        if object.is_type() {
+            self.follow_type(object, &moved, catalog).await?;
+            return self.keep_altered(moved);
+        }
         let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
         self.redirect_views(catalog, (&object.namespace, &object.name), &text)?;
         self.keep_altered(moved.clone())?;
         for table in catalog.tables() {
-            for column in &table.schema.columns {
-                let default = match &column.default {
-                    Some(_) if takes_values_of(column, object, catalog) => next_value_of(&moved),
-                    Some(text) if column.user_type() == Some(object.oid) => renamed_words(text, &object.name, name)?,
-                    _ => continue,
-                };
+            for column in table.schema.columns.iter().filter(|column| takes_values_of(column, object, catalog)) {
                 let (mut table, _) = self.definition(table.id).await?;
-                column_mut(&mut table, &column.name)?.default = Some(default);
+                column_mut(&mut table, &column.name)?.default = Some(next_value_of(&moved));
                 self.keep_table(table)?;
             }
         }

@@ -38,6 +38,11 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
     let oid = match on {
         Commented::Table(name) => owned(catalog.target(name)?)?.id.0,
         Commented::Column(name, column) => {
+            if let Some(Object { oid, kind: ObjectKind::Composite(attributes), .. }) = catalog.object(name).as_deref() {
+                catalog.check_owner(*oid, "type", &name.name)?;
+                let attribute = attributes.iter().find(|of| of.name == *column);
+                return Ok((*oid, attribute.ok_or_else(|| no_column(column, &name.name))?.id));
+            }
             if let Some(Object { oid, kind: ObjectKind::View(view), .. }) = catalog.object(name).as_deref() {
                 catalog.check_owner(*oid, "view", &name.name)?;
                 let position =

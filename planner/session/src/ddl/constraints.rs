@@ -13,6 +13,7 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
+use meridian_proto::key_hash::has_one_spelling;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_FOREIGN_KEY, INVALID_TABLE_DEFINITION,
@@ -54,6 +55,9 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     if matches!(spec.kind, SpecKind::Key(_) | SpecKind::Index(_)) {
         check_sortable(table, &columns)?;
     }
+    if matches!(spec.kind, SpecKind::Key(_)) {
+        check_spelling(table, &columns, catalog)?;
+    }
     let (kind, label) = match &spec.kind {
         SpecKind::Key(key) => {
             if key.is_primary && table.primary_key().is_some() {
@@ -88,7 +92,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
                 return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
             }
             let other = catalog.table(id).filter(|_| id != table.id);
-            check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred))?;
+            check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred), catalog)?;
             let foreign = ForeignKey {
                 table: id,
                 columns: referred,
@@ -118,6 +122,19 @@ pub(crate) fn check_sortable(table: &Table, columns: &[ColumnId]) -> Result<(), 
     }
     let message = "data type json has no default operator class for access method \"btree\"";
     Err(SqlError::new(UNDEFINED_OBJECT, message).with_hint("Use jsonb."))
+}
+
+/// Refuses the columns of a key if one has a composite type whose equal values may be stored as different texts.
+pub(crate) fn check_spelling(table: &Table, columns: &[ColumnId], catalog: &StatementCatalog) -> Result<(), SqlError> {
+    columns.iter().filter_map(|id| table.schema.column(*id)).try_for_each(|of| check_one_spelling(&catalog.type_of(of)))
+}
+
+pub(crate) fn check_one_spelling(of: &SqlType) -> Result<(), SqlError> {
+    if of.record().is_none_or(|record| record.oid == 0) || has_one_spelling(of) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("unique keys on type {of} are not supported"))
+        .with_hint("Create a unique index on the fields, such as ((c).a)."))
 }
 
 pub(crate) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {
@@ -159,7 +176,11 @@ pub(crate) fn foreign_to_hypertable(table: &Table) -> SqlError {
 }
 
 /// Refuses a foreign key whose values cannot be compared with those of its key.
-fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> Result<(), SqlError> {
+fn check_comparable(
+    own: (&Table, &[ColumnId]),
+    key: (&Table, &[ColumnId]),
+    catalog: &StatementCatalog,
+) -> Result<(), SqlError> {
     let family = |of: &SqlType| match of {
         SqlType::Int2 | SqlType::Int4 => SqlType::Int8,
         SqlType::Float4 => SqlType::Float8,
@@ -170,10 +191,12 @@ fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> R
     let pairs =
         own.1.iter().zip(key.1).filter_map(|(from, to)| own.0.schema.column(*from).zip(key.0.schema.column(*to)));
     for (from, to) in pairs {
-        if family(&from.sql_type) != family(&to.sql_type) {
+        let (from_type, to_type) = (catalog.type_of(from), catalog.type_of(to));
+        let families = (family(&from_type), family(&to_type));
+        if families.0 != families.1 && families != (SqlType::Int8, SqlType::Numeric(None)) {
             let detail = format!(
-                "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
-                from.name, to.name, from.sql_type, to.sql_type
+                "Key columns \"{}\" and \"{}\" are of incompatible types: {from_type} and {to_type}.",
+                from.name, to.name
             );
             return Err(
                 SqlError::new(DATATYPE_MISMATCH, "foreign key constraint cannot be implemented").with_detail(detail)

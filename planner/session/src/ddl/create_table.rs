@@ -180,8 +180,8 @@ pub(crate) fn defined(
         if let Some((_, name)) = create.user_types.iter().find(|(of, _)| *of == position) {
             catalog.resolve_type(&mut column, name)?;
         }
-        if let Some((_, sequence)) = create.sequences.iter().find(|(of, _)| *of == own) {
-            sequences.push(sequence_for(&table, &mut column, sequence, None, catalog));
+        if let Some((_, sequence, name)) = create.sequences.iter().find(|(of, ..)| *of == own) {
+            sequences.push(sequence_for(&table, &mut column, sequence, name.clone(), catalog));
         }
         let generated = create.generated.iter().filter(|of| of.column == own);
         table.generated.extend(generated.map(|of| Generated { column: id, kind: of.kind.clone() }));
@@ -247,7 +247,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
         sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {
             SqlType::Numeric(None)
         } else {
-            found.sql_type
+            found.sql_type.stored()
         },
         not_null: false,
         default: None,

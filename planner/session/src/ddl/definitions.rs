@@ -45,6 +45,28 @@ impl Session {
         printed.map_or_else(|| planning.query_with_fixed_times(&written), Ok)
     }
 
+    /// The text of a view with `to` in the literals that name a relation, as that of `nextval('s')` does.
+    pub(crate) fn with_constants_redirected(
+        &self,
+        text: &str,
+        catalog: &StatementCatalog,
+        (namespace, name): (&str, &str),
+        to: &str,
+    ) -> Result<String, SqlError> {
+        if !text.contains('\'') {
+            return Ok(text.to_owned());
+        }
+        let mut constants = self.bound_view(text, catalog).as_ref().map(relation_constants).unwrap_or_default();
+        constants.retain(|(_, text)| Name::parse(text).is_ok_and(|named| is_relation(&named, namespace, name)));
+        replace_literals(text, &constants.into_iter().map(|(place, _)| (place, to.to_owned())).collect::<Vec<_>>())
+    }
+
+    /// `None` if the text of a view is not valid in this catalog.
+    pub(crate) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<Query> {
+        let tree = parse_query_text(text).ok()?;
+        uninterrupted(|| self.planning(&within_view(catalog)).bind(&tree).ok())
+    }
+
     /// The views that name a column.
     pub(crate) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
         let column = (name_of(table), column.to_owned());
@@ -93,11 +115,9 @@ impl Session {
 
     /// The views of a relation, without those that cannot be read anyway.
     pub(crate) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
-        let inner = within_view(catalog);
         let reader = |object: Arc<Object>| {
             let ObjectKind::View(view) = object.kind.clone() else { return None };
-            let tree = parse_query_text(&view.query).ok()?;
-            Some(Reader { object, view, query: uninterrupted(|| self.planning(&inner).bind(&tree).ok())? })
+            Some(Reader { object, query: self.bound_view(&view.query, catalog)?, view })
         };
         let namespace = relation.schema.as_deref().unwrap_or(PUBLIC);
         views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect()
@@ -151,7 +171,7 @@ fn name_of(table: &Table) -> Name {
 }
 
 /// The number of views in the longest chain below a query.
-fn height(query: &Query) -> usize {
+pub(crate) fn height(query: &Query) -> usize {
     let mut most = 0;
     query.visit(&mut |level| {
         for relation in &level.relations {

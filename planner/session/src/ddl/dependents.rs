@@ -110,7 +110,8 @@ impl Session {
                         all.try_for_each(|member| self.cascade_to(cascade, &what, &member))?;
                         self.empty_schema(&object.name, cancel).await?;
                     }
-                    ObjectKind::Enum(_) | ObjectKind::Domain(_) => {
+                    ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
+                        Box::pin(self.detach_attributes(object, objects, &what, cascade, cancel)).await?;
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
                         self.detach_columns(object, &what, cascade, cancel).await?;
                     }
@@ -178,17 +179,21 @@ impl Session {
         self.keep_table(table)
     }
 
-    /// Makes views read a relation by its new name, which is `text`.
+    /// Makes views read and name a relation by its new name, which is `text`.
     pub(crate) fn redirect_views(
         &mut self,
         catalog: &StatementCatalog,
         (namespace, name): (&str, &str),
         text: &str,
     ) -> Result<(), SqlError> {
-        for object in views_of(catalog, namespace, name) {
+        for object in catalog.objects() {
             let ObjectKind::View(view) = &object.kind else { continue };
-            let query =
-                map_relations(&view.query, &mut |read| is_relation(read, namespace, name).then(|| text.to_owned()))?;
+            let mut query = self.with_constants_redirected(&view.query, catalog, (namespace, name), text)?;
+            if reads(&object, namespace, name) {
+                query = map_relations(&query, &mut |read| is_relation(read, namespace, name).then(|| text.to_owned()))?;
+            } else if query == view.query {
+                continue;
+            }
             self.keep(Command::AlterObject(Object {
                 kind: ObjectKind::View(View { query, ..view.clone() }),
                 ..Object::clone(&object)

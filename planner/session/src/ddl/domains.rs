@@ -7,7 +7,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
-use meridian_planner_syntax::routines::qualified;
+
 use meridian_planner_syntax::statement::CreateTable;
 use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, renamed};
@@ -15,6 +15,7 @@ use meridian_planner_syntax::statements::domains::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, DUPLICATE_OBJECT, NOT_NULL_VIOLATION, UNDEFINED_OBJECT};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
@@ -109,6 +110,12 @@ impl Session {
         let domains = catalog.domains();
         for stored in catalog.tables() {
             let has_it = |domain: u32| domains.by_oid(domain).is_some_and(|of| of.lineage.contains(&oid));
+            let is_within = |column: &&Column| {
+                !column.domain_oid().is_some_and(has_it) && catalog.types_within(column).iter().any(|of| of.oid == oid)
+            };
+            if let Some(column) = stored.schema.columns.iter().find(is_within) {
+                return Err(used_by(domains.by_oid(oid).map_or("", |of| &of.name), &stored, column));
+            }
             for column in stored.schema.columns.iter().filter(|column| column.domain_oid().is_some_and(has_it)) {
                 self.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
                 self.lock_table(stored.id, None, cancel).await?;
@@ -174,34 +181,20 @@ impl Session {
     }
 }
 
-/// Refuses a new name for a domain whose old one a stored text has.
-pub(crate) fn check_renamable(domain: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
-    let path = qualified(&domain.namespace, &domain.name);
-    let in_routine = |of: &Arc<Object>| matches!(&of.kind, ObjectKind::Routine(of) if of.definition.contains(&path));
-    let in_table = |table: &Arc<Table>| texts_of(table).any(|text| casts_to(text, domain, catalog));
-    if views_casting(domain, catalog).is_empty()
-        && !catalog.objects().iter().any(in_routine)
-        && !catalog.tables().iter().any(in_table)
-    {
-        return Ok(());
-    }
-    Err(SqlError::unsupported("cannot rename a domain that a view, a routine or an expression of a table names"))
-}
-
-fn views_casting(object: &Object, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+pub(crate) fn views_casting(object: &Object, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
     let mut views = catalog.objects();
     views.retain(|of| matches!(&of.kind, ObjectKind::View(view) if casts_to(&view.query, object, catalog)));
     views
 }
 
-fn casts_to(text: &str, object: &Object, catalog: &StatementCatalog) -> bool {
+pub(crate) fn casts_to(text: &str, object: &Object, catalog: &StatementCatalog) -> bool {
     types_in(text)
         .iter()
         .any(|name| name.name == object.name && catalog.object(name).is_some_and(|of| of.oid == object.oid))
 }
 
 /// The defaults, checks and generated columns of a table.
-fn texts_of(table: &Table) -> impl Iterator<Item = &String> {
+pub(crate) fn texts_of(table: &Table) -> impl Iterator<Item = &String> {
     let defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
     let checks = table
         .constraints
@@ -226,4 +219,12 @@ fn place_of(domain: &Table, name: &str) -> Result<usize, SqlError> {
 fn check_free(domain: &Table, name: &str) -> Result<(), SqlError> {
     let message = || format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name);
     place_of(domain, name).map_or(Ok(()), |_| Err(SqlError::new(DUPLICATE_OBJECT, message())))
+}
+
+/// The refusal of a change that stored values of a type would have to follow.
+pub(crate) fn used_by(name: &str, table: &Table, column: &Column) -> SqlError {
+    SqlError::unsupported(format!(
+        "cannot alter type \"{name}\" because column \"{}.{}\" uses it",
+        table.name, column.name
+    ))
 }

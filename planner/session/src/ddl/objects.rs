@@ -26,6 +26,7 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
+use super::composites::new_attributes;
 use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::dependents::check_no_cycle;
@@ -43,7 +44,7 @@ impl Session {
             NewObject::View { .. } => "CREATE VIEW",
             NewObject::Sequence { .. } => "CREATE SEQUENCE",
             NewObject::Schema { .. } => "CREATE SCHEMA",
-            NewObject::Enum(_) => "CREATE TYPE",
+            NewObject::Enum(_) | NewObject::Composite(_) => "CREATE TYPE",
             NewObject::Domain(_) => "CREATE DOMAIN",
         };
         self.check_may_write(tag)?;
@@ -96,6 +97,7 @@ impl Session {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
             }
             NewObject::Enum(labels) => ObjectKind::Enum(labels.clone()),
+            NewObject::Composite(attributes) => ObjectKind::Composite(new_attributes(attributes, catalog)?),
             NewObject::Domain(column) => ObjectKind::Domain(Box::new(self.new_domain(&name, column, catalog).await?)),
         };
         Ok(Object { oid: 0, namespace: catalog.namespace_for_new(&name)?, name: name.name, kind })
@@ -114,7 +116,7 @@ impl Session {
             ObjectKind::Schema => {
                 Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
             }
-            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) => {
+            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 Self::ownership(catalog, &relation, ObjectClass::Relation)
             }
             ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
@@ -146,7 +148,7 @@ impl Session {
                 return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
             }
         }
-        let types = found.into_iter().map(|column| column.sql_type).collect();
+        let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
         Ok(View { query: query.to_owned(), columns, types, continuous: None })
     }
 
@@ -231,7 +233,7 @@ pub(crate) fn kind_of(object: &Object) -> Dropped {
         ObjectKind::View(_) => Dropped::View,
         ObjectKind::Sequence(_) => Dropped::Sequence,
         ObjectKind::Schema => Dropped::Schema,
-        ObjectKind::Enum(_) => Dropped::Type,
+        ObjectKind::Enum(_) | ObjectKind::Composite(_) => Dropped::Type,
         ObjectKind::Domain(_) => Dropped::Domain,
         ObjectKind::Routine(_) => Dropped::Function,
         ObjectKind::Trigger(_) => Dropped::Trigger,
@@ -265,7 +267,7 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
             Err(SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")))
         }
         ObjectKind::Schema => Ok(()),
-        ObjectKind::Enum(_) | ObjectKind::Domain(_) => catalog
+        ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => catalog
             .check_free(namespace, name)
             .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
         _ => catalog.check_free(namespace, name),

@@ -734,7 +734,7 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
             ObjectKind::Trigger(_) => continue,
             ObjectKind::Routine(_) => routine_object(&object, catalog),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
-            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) => {
+            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
             }
             ObjectKind::Schema => Object {

@@ -6,14 +6,20 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::physical_expr::PhysicalExpr;
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::types::Domains;
 use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::constraints::renamed;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::Domain;
+use meridian_proto::schema::Column;
+use meridian_proto::types::ARRAY_OID_BIT;
 
 use super::copy_condition::loose_columns;
 
@@ -40,6 +46,11 @@ impl Check {
     fn of_domains(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
         let (mut checks, domains) = (Vec::new(), LazyCell::new(|| planning.domains()));
         for column in table.schema.columns.iter().filter(|column| !column.is_hidden()) {
+            if let Some(name) = column.user_type().and_then(|_| container_of_domains(column, planning, &domains)) {
+                // The cast fails for a part that violates its domain.
+                let text = format!("length(({}::{name})::text) >= 0", quote_identifier(&column.name));
+                checks.push(Self::compile("", &text, table, planning)?);
+            }
             let Some(domain) = column.domain_oid().and_then(|oid| domains.by_oid(oid)) else { continue };
             let not_null = domain.not_null.then_some((None, "VALUE IS NOT NULL"));
             let named = domain.checks.iter().map(|(name, text)| (Some(name.as_str()), text.as_str()));
@@ -64,4 +75,18 @@ impl Check {
         let holds = holds.as_boolean();
         Ok((0..holds.len()).find(|row| holds.is_valid(*row) && !holds.value(*row)))
     }
+}
+
+/// The name of a column's array or composite type, if its elements or fields have domains.
+fn container_of_domains(column: &Column, planning: &Planning, domains: &Domains) -> Option<String> {
+    fn has_domain(of: &SqlType, domains: &Domains) -> bool {
+        let mut fields = of.record().into_iter().flat_map(|record| &record.fields);
+        fields.any(|field| domains.by_oid(field.oid & !ARRAY_OID_BIT).is_some() || has_domain(&field.sql_type, domains))
+    }
+    if let Some(oid) = column.domain_oid().filter(|oid| oid & ARRAY_OID_BIT != 0) {
+        return domains.by_oid(oid & !ARRAY_OID_BIT).map(|of| qualified(&of.namespace, &of.name) + "[]");
+    }
+    let of = planning.type_of(column);
+    let brackets = if matches!(of, SqlType::Array(_)) { "[]" } else { "" };
+    of.record().filter(|_| has_domain(&of, domains)).map(|record| qualified(&record.namespace, &record.name) + brackets)
 }

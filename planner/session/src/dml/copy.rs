@@ -43,7 +43,7 @@ impl Session {
         }
         let column = |position: &usize| {
             let column = &table.schema.columns[*position];
-            (column.name.clone(), column.sql_type.clone())
+            (column.name.clone(), catalog.type_of(column))
         };
         let columns = given.iter().map(column).collect();
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();

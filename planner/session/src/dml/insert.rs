@@ -10,15 +10,17 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::registry;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::{Assignment, Planned, Planning};
+use meridian_planner_syntax::routines::calls::calls_any;
 use meridian_planner_syntax::statement::{ConflictTarget, Insert, InsertSource};
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_syntax::statements::update_delete::select;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
-use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +36,7 @@ use crate::session::Session;
 use crate::stream::check;
 
 /// Number of rows of a VALUES list that are sent in one batch.
-const BATCH_ROWS: usize = 65_536;
+pub(crate) const BATCH_ROWS: usize = 65_536;
 
 impl Session {
     pub(crate) async fn insert(
@@ -48,6 +50,11 @@ impl Session {
         match &insert.source {
             InsertSource::Query(query) => {
                 Box::pin(self.insert_query(&mut writer, insert, query, &[], parameters)).await?
+            }
+            InsertSource::Values(values)
+                if let Some((query, defaults)) = self.query_of_sets(values, &writer.catalog, parameters) =>
+            {
+                Box::pin(self.insert_query(&mut writer, insert, &query, &defaults, parameters)).await?
             }
             InsertSource::Values(values) => {
                 let given = given_by_values(&writer.table, insert, values)?;
@@ -73,6 +80,30 @@ impl Session {
         // Not cancelled from here on, since the outcome would be unknown.
         self.finish(writer).await?;
         Ok(outcome)
+    }
+
+    /// The query for a single row of VALUES that has a function which returns a set, and the positions of DEFAULT.
+    fn query_of_sets(
+        &self,
+        values: &Values,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+    ) -> Option<(ast::Query, Vec<bool>)> {
+        let may_return_set =
+            |name: &str| registry::find(name).iter().any(|of| of.returns_set) || catalog.has_routine(name);
+        let has_call = |column| match values.cell(0, column) {
+            Cell::Expression(expr) => calls_any(expr.as_ref(), &may_return_set),
+            _ => false,
+        };
+        if values.rows != 1 || !(0..values.width).any(has_call) {
+            return None;
+        }
+        let cells = (0..values.width).map(|column| values.expression(0, column).ok()).collect::<Option<Vec<_>>>()?;
+        let items = cells.iter().flatten().cloned().map(ast::SelectItem::UnnamedExpr).collect();
+        let query = select("SELECT 1", None, |select| select.projection = items).ok()?;
+        let bound = self.planning(catalog).with_parameters(parameters).bind(&query).ok()?;
+        let is_set = !bound.sets.is_empty() && bound.aggregates.is_empty() && bound.windows.is_empty();
+        is_set.then(|| (query, cells.iter().map(Option::is_none).collect()))
     }
 
     pub(crate) async fn writer_for(
@@ -178,7 +209,7 @@ pub(crate) fn given_by_values(table: &Table, insert: &Insert, values: &Values) -
 }
 
 /// The plan of an INSERT's query, and the positions of the columns that it provides.
-fn plan_of_query(
+pub(crate) fn plan_of_query(
     planning: &Planning,
     table: &Table,
     insert: &Insert,
@@ -229,7 +260,8 @@ fn learn_of_values(
 ) -> Result<(), SqlError> {
     let mut others = Vec::new();
     for (index, position) in given_by_values(table, insert, values)?.into_iter().enumerate() {
-        let column @ Column { sql_type, .. } = &table.schema.columns[position];
+        let column = &table.schema.columns[position];
+        let sql_type = &planning.type_of(column);
         for row in 0..values.rows {
             match values.cell(row, index) {
                 Cell::Parameter(number) if values.is_plain(row, index, sql_type) => learn(known, *number, sql_type),
@@ -241,9 +273,11 @@ fn learn_of_values(
         }
     }
     if !others.is_empty() {
+        // A single row may have functions that return sets.
+        let clause = if values.rows == 1 { Clause::Select } else { Clause::Values };
         let planning = planning.with_types(known);
         let (columns, values): (Vec<_>, Vec<_>) = others.iter().map(|(column, expr)| (*column, expr)).unzip();
-        planning.row(&values, Assignment::to(Clause::Values, &columns))?;
+        planning.row(&values, Assignment::to(clause, &columns))?;
         learn_of(&planning, known);
     }
     Ok(())

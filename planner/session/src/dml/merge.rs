@@ -1,19 +1,25 @@
 //! MERGE. All WHEN clauses read the same snapshot. Then rows are deleted, updated and inserted, in this order.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::twins::Twins;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::InsertSource;
-use meridian_planner_syntax::statements::writes::Merge;
+use meridian_planner_syntax::statements::merge::Merge;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
+use meridian_proto::object::TriggerEvent;
 use tokio_util::sync::CancellationToken;
 
-use super::update_delete::hashes_of_rows;
+use super::decisions::twice;
+use super::insert::BATCH_ROWS;
+use super::rows::RowMaker;
+use super::update_delete::{hashes_of_rows, spare_twins};
 use crate::dispatch::{Described, learn_all, or_texts};
 use crate::routines::Write;
 use crate::session::Session;
@@ -39,13 +45,27 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("MERGE")?;
         let (snapshot, _) = self.snapshot_to_write(&merge.table, cancel).await?;
-        let mut count = self.merge_matched(merge, &snapshot, parameters, cancel).await?;
-        for (insert, defaults) in &merge.unmatched {
+        let mut decisions =
+            Box::pin(self.decide(merge, &self.statement_catalog(&snapshot), parameters, cancel)).await?;
+        let matched = decisions.as_mut().map(|of| std::mem::take(&mut of.matched));
+        let mut count = self.merge_matched(merge, matched, &snapshot, parameters, cancel).await?;
+        for (clause, (insert, defaults)) in merge.unmatched.iter().enumerate() {
             let InsertSource::Query(query) = &insert.source else { continue };
             let mut writer = self.writer_for(insert, parameters, cancel).await?;
             writer.catalog = self.statement_catalog(&snapshot);
             self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
-            self.insert_query(&mut writer, insert, query, defaults, parameters).await?;
+            match decisions.as_ref().map(|of| &of.unmatched[clause]) {
+                None => self.insert_query(&mut writer, insert, query, defaults, parameters).await?,
+                Some((given, rows)) => {
+                    let maker =
+                        RowMaker::new(Arc::clone(&writer.table), given.clone(), &self.planning(&writer.catalog))?;
+                    let maker = self.for_triggers(maker, TriggerEvent::Insert);
+                    for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
+                        let rows = rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start));
+                        self.send(&mut writer, maker.complete(rows.columns(), rows.num_rows())?).await?;
+                    }
+                }
+            }
             count += self.finish(writer).await?;
         }
         Ok(Outcome::Done { tag: format!("MERGE {count}") })
@@ -54,6 +74,7 @@ impl Session {
     async fn merge_matched(
         &mut self,
         merge: &Merge,
+        decided: Option<Vec<RecordBatch>>,
         snapshot: &StatementSnapshot,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
@@ -62,14 +83,16 @@ impl Session {
         let snapshot = &mut snapshot.clone();
         let table = catalog.target(&merge.table)?;
         let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
+        // A volatile condition may pick only some of several equal rows.
+        let mut twins = (decided.is_some() && table.primary_key().is_none()).then(Twins::default);
+        let mut decided = decided.into_iter().flatten();
         for change in &merge.matched {
-            let mut search = self.search(change, &catalog, parameters, cancel).await?;
+            let mut search = self.search(change, decided.next(), &catalog, parameters, cancel).await?;
             let changed = search.next_portion(usize::MAX).await?;
             // Equal rows match alike. So a hash in two clauses is a row in both.
             let hashes = hashes_of_rows(&table, &changed.gone)?;
             if search.has_repeated || hashes.iter().any(|hash| affected.contains(hash)) {
-                return Err(SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
-                    .with_hint("Ensure that not more than one source row matches any one target row."));
+                return Err(twice());
             }
             affected.extend(hashes);
             let changed = self.before_change(&table, changed, snapshot).await?;
@@ -80,6 +103,9 @@ impl Session {
             let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
             let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
+            if let Some(twins) = &mut twins {
+                twins.note_picked(&hashes_of_rows(&table, &gone)?);
+            }
             // The deletions may have cascaded to rows that are to be updated.
             if let Some(replaced) = self.open_mut()?.replaced().filter(|_| come.num_rows() > 0) {
                 let kept = replaced.untouched(&table, &gone)?;
@@ -90,6 +116,14 @@ impl Session {
             command = checker.command;
             self.give_back(checker);
             applied?;
+        }
+        if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
+            let mut checker = self.checker(None, &catalog, command, cancel);
+            // Rows of an earlier command than the deletions would be hidden by them.
+            snapshot.command = command;
+            let spared = Box::pin(spare_twins(&mut checker, &table, twins, snapshot)).await;
+            self.give_back(checker);
+            spared?;
         }
         Ok(count)
     }

@@ -10,16 +10,18 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::statements::returning::{Returning, WRITTEN};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::Column;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatch::{Described, learn_all, or_texts};
+use crate::dispatch::{Described, or_texts};
 use crate::query::columns::stored_column;
-use crate::query::{PlannedQuery, analyse};
+use crate::query::learn_of;
 use crate::session::Session;
 use crate::stream::ready;
 
@@ -42,9 +44,13 @@ impl Session {
         if let Some(positions) = returning.positions(written.table) {
             return returned_columns(written.rows.project(&positions)?, tag);
         }
-        let PlannedQuery { columns, plan, .. } =
-            self.plan_by(&written.into_catalog()?, self.environment(), &returning.query()?, parameters, cancel).await?;
-        let rows = self.all_rows(plan, cancel).await?;
+        let (columns, plan) = {
+            let catalog = written.into_catalog()?;
+            let planning = self.planning(&catalog).with_parameters(parameters);
+            let planned = planning.assigned(&returning.query()?, Assignment::to(Clause::Returning, &[]))?;
+            (planned.columns.clone(), planning.optimize(planned)?)
+        };
+        let rows = self.all_rows(self.physical(&plan, cancel).await?, cancel).await?;
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
     }
 
@@ -55,8 +61,10 @@ impl Session {
         mut known: Vec<Option<SqlType>>,
     ) -> Result<Described, SqlError> {
         let Some(returning) = returning else { return Ok((or_texts(known), None)) };
-        let (found, columns) = analyse(self.planning(&written.into_catalog()?), &returning.query()?, &known)?;
-        learn_all(&mut known, found);
+        let catalog = written.into_catalog()?;
+        let planning = self.planning(&catalog).with_types(&known);
+        let columns = planning.assigned(&returning.query()?, Assignment::to(Clause::Returning, &[]))?.columns;
+        learn_of(&planning, &mut known);
         Ok((or_texts(known), Some(columns)))
     }
 }

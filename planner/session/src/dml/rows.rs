@@ -5,6 +5,7 @@ mod shipped;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use arrow::array::StructArray;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::DFSchema;
@@ -14,11 +15,13 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::modifiers::round_array;
+use meridian_pgtypes::records::{pack, unpack, with_elements};
 use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::with_type;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::EnumType;
+use meridian_planner_binder::types::Enums;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_syntax::statements::constraints::columns_in;
@@ -34,6 +37,7 @@ use meridian_proto::sqlstate::{
     CHECK_VIOLATION, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION, NOT_NULL_VIOLATION,
     UNDEFINED_COLUMN,
 };
+use meridian_proto::types::RecordField;
 use meridian_proto::{ColumnId, SqlType};
 
 use super::checks::Check;
@@ -51,6 +55,10 @@ pub(crate) struct RowMaker {
     checks: Vec<Check>,
     /// Positions of the columns with enum types.
     enums: Vec<(usize, Arc<EnumType>)>,
+    /// The type of each column, with composite types resolved.
+    pub types: Vec<SqlType>,
+    /// All enum types, if a column has a composite type.
+    inner_enums: Enums,
     schema: SchemaRef,
     format: Arc<Format>,
     /// Whether rows get only their defaults, since triggers come before all checks.
@@ -126,11 +134,16 @@ impl RowMaker {
         let checks = Check::all(&table, planning)?;
         let mut enums = Vec::new();
         for (position, column) in table.schema.columns.iter().enumerate() {
-            let oid = column.modifier.and_then(Modifier::enum_oid).map(|oid| oid & !ARRAY_OID_BIT);
+            let oid = column.modifier.and_then(Modifier::type_oid).map(|oid| oid & !ARRAY_OID_BIT);
             enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
         }
+        let types: Vec<_> = table.schema.columns.iter().map(|column| planning.type_of(column)).collect();
+        let inner_enums =
+            if types.iter().any(|of| of.record().is_some()) { planning.enums() } else { Enums::default() };
         Ok(Self {
             schema: table.schema.arrow(),
+            types,
+            inner_enums,
             table,
             given,
             sources,
@@ -187,6 +200,9 @@ impl RowMaker {
         if !self.is_draft {
             self.work_out_stored(&mut arrays, rows)?;
         }
+        for (array, of) in arrays.iter_mut().zip(&self.types).filter(|(_, of)| of.record().is_some()) {
+            *array = pack(of, &self.fit_fields(&unpack(of, array)?, of)?);
+        }
         let (arrays, rows) = match &self.condition {
             Some(condition) => condition.filter(arrays, rows)?,
             None => (arrays, rows),
@@ -216,6 +232,32 @@ impl RowMaker {
         Ok(whole)
     }
 
+    /// Rounds the fields of records as [`fit`] rounds columns, and checks their labels.
+    fn fit_fields(&self, values: &ArrayRef, of: &SqlType) -> Result<ArrayRef, SqlError> {
+        if let Some(lists) = values.as_list_opt::<i32>() {
+            return Ok(with_elements(lists, self.fit_fields(lists.values(), of)?));
+        }
+        let (Some(records), Some(of)) = (values.as_struct_opt(), of.record()) else { return Ok(Arc::clone(values)) };
+        let fitted = |(values, field): (&ArrayRef, &RecordField)| match field
+            .typmod
+            .and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod))
+        {
+            Some(Modifier::UserType(oid)) => match self.inner_enums.by_oid(oid & !ARRAY_OID_BIT) {
+                Some(labels) => labels.check(values).map(|()| Arc::clone(values)),
+                None => self.fit_fields(values, &field.sql_type),
+            },
+            Some(modifier) => Ok(round_array(values, modifier)?),
+            None => Ok(Arc::clone(values)),
+        };
+        let columns = records.columns().iter().zip(&of.fields).map(fitted).collect::<Result<_, _>>()?;
+        Ok(Arc::new(StructArray::try_new_with_length(
+            records.fields().clone(),
+            columns,
+            records.nulls().cloned(),
+            records.len(),
+        )?))
+    }
+
     fn work_out_stored(&self, arrays: &mut [ArrayRef], rows: usize) -> Result<(), SqlError> {
         if !self.sources.iter().any(|source| matches!(source, Source::Stored(_))) {
             return Ok(());
@@ -233,12 +275,17 @@ impl RowMaker {
     }
 
     fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
-        let value = |(array, column): (&ArrayRef, &Column)| {
-            let text = to_text(&column.sql_type, array, row, &self.format);
+        let value = |((array, of), _): ((&ArrayRef, &SqlType), &Column)| {
+            let text = to_text(of, array, row, &self.format);
             text.map_or_else(|| "null".to_owned(), |text| cut(&text))
         };
-        let values: Vec<String> =
-            arrays.iter().zip(&self.table.schema.columns).filter(|(_, of)| !of.is_hidden()).map(value).collect();
+        let values: Vec<String> = arrays
+            .iter()
+            .zip(&self.types)
+            .zip(&self.table.schema.columns)
+            .filter(|(_, of)| !of.is_hidden())
+            .map(value)
+            .collect();
         format!("Failing row contains ({}).", values.join(", "))
     }
 
@@ -278,7 +325,7 @@ fn cut(text: &str) -> String {
 /// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
     match column.base_modifier() {
-        Some(Modifier::Enum(_)) => Ok(array),
+        Some(Modifier::UserType(_)) => Ok(array),
         Some(modifier) => Ok(round_array(&array, modifier)?),
         None => fit_text(array, &column.sql_type),
     }

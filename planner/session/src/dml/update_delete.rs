@@ -56,6 +56,7 @@ use crate::query::learn_of;
 use crate::routines::Write;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::ready;
 use crate::stream::start;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
@@ -204,10 +205,11 @@ impl Session {
         Ok((count, outcome))
     }
 
-    /// Starts the query for the rows to change.
+    /// Starts the query for the rows to change, unless its rows are `decided` already.
     pub(crate) async fn search(
         &mut self,
         change: &Change,
+        decided: Option<RecordBatch>,
         catalog: &StatementCatalog,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
@@ -216,7 +218,10 @@ impl Session {
         self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
         let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
         found.query = stoppable(found.query, cancel)?;
-        self.start_search(&asked, found).await
+        match decided {
+            Some(rows) => Ok(self.search_in(&asked, found, ready(rows))),
+            None => self.start_search(&asked, found).await,
+        }
     }
 
     fn check_change<'a>(
@@ -255,11 +260,15 @@ impl Session {
     }
 
     async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
-        let (change, table, cancel) = (asked.change, Arc::clone(&asked.table), asked.cancel);
-        let rows = self.start_plan(Arc::clone(&found.query), Some(table.id), cancel).await?;
+        let rows = self.start_plan(Arc::clone(&found.query), Some(asked.table.id), asked.cancel).await?;
+        Ok(self.search_in(asked, found, rows))
+    }
+
+    fn search_in(&self, asked: &Asked<'_>, found: SearchPlan, rows: RowStream) -> Search {
+        let (change, table) = (asked.change, Arc::clone(&asked.table));
         let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
         let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
-        Ok(Search {
+        Search {
             table,
             rows,
             plan: found,
@@ -273,7 +282,7 @@ impl Session {
             has_repeated: false,
             is_done: false,
             memory,
-        })
+        }
     }
 
     /// Describes an UPDATE or DELETE. A parameter that is a column's new value gets the column's type.
@@ -378,7 +387,7 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
 }
 
 /// Reads the table again, and writes the twins of changed rows that the statement has not picked.
-async fn spare_twins(
+pub(crate) async fn spare_twins(
     checker: &mut ConstraintChecker,
     table: &Arc<Table>,
     mut twins: Twins,
@@ -394,7 +403,7 @@ async fn spare_twins(
 }
 
 /// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.
-fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
+pub(crate) fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
     if has_hidden(table) { catalog.with_result(STORED, catalog.stored_rows(table)) } else { catalog.clone() }
 }
 

@@ -9,6 +9,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
+use meridian_pgtypes::builder::spelled_out;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::{needs_type, without_type};
@@ -50,7 +51,7 @@ impl Session {
         for row in rows.clone() {
             for (index, position) in maker.given.iter().enumerate() {
                 let column = &maker.table.schema.columns[*position];
-                if !values.is_plain(row, index, &column.sql_type) {
+                if !values.is_plain(row, index, &maker.types[*position]) {
                     let default = || maker.defaults[*position].as_deref().map(parse_expression);
                     let expr = values.expression(row, index).transpose().or_else(default).transpose()?;
                     planned.extend(expr.map(|expr| ((row, index), column, expr)));
@@ -65,11 +66,9 @@ impl Session {
             computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
         }
         let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
-        let columns = maker
-            .given
-            .iter()
-            .enumerate()
-            .map(|(index, position)| cells.column(index, &maker.table.schema.columns[*position]));
+        let columns = maker.given.iter().enumerate().map(|(index, position)| {
+            cells.column(index, &maker.table.schema.columns[*position], &maker.types[*position])
+        });
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
     }
 
@@ -110,9 +109,9 @@ struct Cells<'a> {
 }
 
 impl Cells<'_> {
-    fn column(&self, index: usize, column: &Column) -> Result<ArrayRef, SqlError> {
+    fn column(&self, index: usize, column: &Column, of: &SqlType) -> Result<ArrayRef, SqlError> {
         // Lengths are checked when the row is built.
-        let read_as = match &column.sql_type {
+        let read_as = match of {
             SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
             other => other,
         };
@@ -122,7 +121,9 @@ impl Cells<'_> {
         for (place, row) in self.rows.clone().enumerate() {
             let scalar = match (self.computed.get(&(row, index)), self.values.cell(row, index)) {
                 (Some(value), _) => value.clone(),
-                (None, Cell::Parameter(number)) => parameter_for(self.parameters, *number, column, &self.format)?,
+                (None, Cell::Parameter(number)) => {
+                    parameter_for(self.parameters, *number, (&column.name, of), &self.format)?
+                }
                 (None, cell) => {
                     self.push(cell, column, &mut builder)?;
                     continue;
@@ -148,7 +149,7 @@ impl Cells<'_> {
         match cell {
             Cell::Text(text) | Cell::Number(text) => {
                 let text = self.values.text(text);
-                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| modifier.with_unit(text));
+                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| spelled_out(modifier, text));
                 builder.push_text(text.as_bytes(), &self.format)?;
             }
             Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
@@ -162,23 +163,25 @@ impl Cells<'_> {
 fn parameter_for(
     parameters: &[ScalarValue],
     number: usize,
-    column: &Column,
+    (name, of): (&str, &SqlType),
     format: &Format,
 ) -> Result<ScalarValue, SqlError> {
     let value = parameters.get(number - 1);
     let value = value.ok_or_else(|| SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}")))?;
     // Drivers declare the smallest type that holds an integer.
-    Ok(match (value, &column.sql_type) {
+    Ok(match (value, of) {
         (ScalarValue::Int16(value), SqlType::Int4) => ScalarValue::Int32(value.map(Into::into)),
         (ScalarValue::Int16(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
         (ScalarValue::Int32(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
         (ScalarValue::Int16(value), SqlType::Float8) => ScalarValue::Float64(value.map(Into::into)),
-        (value, wanted) if needs_type(wanted) || without_type(value).is_some() => cast_value(value, wanted, format)?,
+        (value, wanted) if needs_type(wanted) || wanted.record().is_some() || without_type(value).is_some() => {
+            cast_value(value, wanted, format)?
+        }
         (value, wanted) if value.data_type() == wanted.arrow() => value.clone(),
         (value, wanted) => cast_value(value, wanted, format).map_err(|_| {
             SqlError::new(
                 DATATYPE_MISMATCH,
-                format!("column \"{}\" is of type {wanted} but parameter ${number} is not of that type", column.name),
+                format!("column \"{name}\" is of type {wanted} but parameter ${number} is not of that type"),
             )
         })?,
     })

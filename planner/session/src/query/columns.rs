@@ -31,14 +31,19 @@ pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
     let untyped = || SqlError::new(INTERNAL_ERROR, format!("column \"{}\" has no type", field.name()));
     let plain = column(field.name(), SqlType::of_field(field).ok_or_else(untyped)?);
     Ok(match Modifier::of_field(field) {
-        Some(Modifier::Enum(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
+        Some(Modifier::UserType(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
         Some(modifier) => OutputColumn { typmod: modifier.typmod(), ..plain },
         None => plain,
     })
 }
 
 pub(crate) fn modifier_of(column: &OutputColumn) -> Option<Modifier> {
-    column.enum_oid.map(Modifier::Enum).or_else(|| Modifier::of_typmod(&column.sql_type, column.typmod))
+    let composite = column.sql_type.record().filter(|of| of.oid != 0).map(|_| column.sql_type.oid());
+    column
+        .enum_oid
+        .or(composite)
+        .map(Modifier::UserType)
+        .or_else(|| Modifier::of_typmod(&column.sql_type, column.typmod))
 }
 
 /// The field by which a later query reads a result's column, whose values are held as `data_type`.

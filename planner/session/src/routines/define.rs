@@ -100,6 +100,12 @@ impl Session {
         let is_alone = statements.len() == 1 && callee.routine.settings.is_empty();
         let Some(Statement::Query(query)) = last.filter(|_| is_alone) else { return Ok(()) };
         match self.describe_query(&*query.tree()?, &[]).await {
+            Ok((_, columns))
+                if let Declared::Value(of) = &callee.result
+                    && of.fields().is_some_and(|all| all.len() == columns.len()) =>
+            {
+                Ok(())
+            }
             Ok((_, columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
                 Err(invalid("return type mismatch: the function's query has another number of columns"))
             }

@@ -11,7 +11,9 @@ use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
+use meridian_proto::object::StoredRoutine;
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +63,26 @@ impl Session {
         Ok(())
     }
 
-    /// Drops the routines whose parameters or results have the type of a table, a view or an enum, or refuses.
+    /// Gives the parameters and results of a type its new name. Both names have their schemas.
+    pub(crate) fn rename_type_in_routines(&mut self, from: &str, to: &str) -> Result<(), SqlError> {
+        for object in self.current_catalog().objects() {
+            let ObjectKind::Routine(stored) = &object.kind else { continue };
+            if !stored.definition.contains(from) {
+                continue;
+            }
+            let mut routine = definition_of(&object)?;
+            for name in routine.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut routine.returns) {
+                if name.trim_end_matches("[]") == from {
+                    name.replace_range(..from.len(), to);
+                }
+            }
+            let kind = ObjectKind::Routine(StoredRoutine { definition: routine.definition(), ..stored.clone() });
+            self.keep(Command::AlterObject(Object { name: routine.signature(), kind, ..Object::clone(&object) }))?;
+        }
+        Ok(())
+    }
+
+    /// Drops the routines whose parameters or results have the type of a relation or a user's type, or refuses.
     pub(crate) async fn remove_routines_of_type(
         &mut self,
         (namespace, name): (&str, &str),
@@ -71,7 +92,9 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (path, mut routines) = (qualified(namespace, name), self.current_catalog().objects());
         routines.retain(|object| matches!(&object.kind, ObjectKind::Routine(of) if of.definition.contains(&path)));
-        routines.retain(|object| definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| *of == path)));
+        routines.retain(|object| {
+            definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| of.trim_end_matches("[]") == path))
+        });
         routines
             .iter()
             .try_for_each(|routine| self.cascade_to(cascade, what, &format!("function {}", routine.name)))?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::concat_batches;
+use arrow::datatypes::Field;
 use arrow::datatypes::Schema;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::Expr;
@@ -31,6 +32,7 @@ use meridian_planner_syntax::routines::template::{Placeholder, Scope, Usage, pla
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, CARDINALITY_VIOLATION, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INTERNAL_ERROR,
     INVALID_TRANSACTION_TERMINATION, NULL_VALUE_NOT_ALLOWED,
@@ -297,8 +299,7 @@ impl Session {
         if query.to_string() != format!("{SELECT}{item}") {
             return None;
         }
-        let fields =
-            inputs.iter().enumerate().map(|(place, input)| input.of.sql.field(&input_name(place, &input.of), true));
+        let fields = inputs.iter().enumerate().map(|(place, input)| input_field(place, &input.of));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let (columns, catalog) = (Arc::new(DFSchema::try_from(Arc::clone(&schema)).ok()?), self.current_catalog());
         let planning = self.planning(&catalog);
@@ -324,17 +325,16 @@ impl Session {
     /// Converts values as an assignment does: by a cast between numbers or times, else by way of their text.
     pub(super) fn convert(&mut self, datum: Datum, wanted: &Type) -> Result<Datum, SqlError> {
         let (rows, of) = (datum.values.len(), wanted.clone());
-        if datum.of == of && of.name.is_none() {
+        if datum.of == of && (of.name.is_none() || (of.sql.record().is_some() && of == of.sql.clone().into())) {
             return Ok(datum);
         }
         if datum.values.null_count() == rows && of.name.is_none() {
             return Ok(Datum { values: new_null_array(&of.sql.arrow(), rows), of });
         }
         // The cast to a domain would cut a text that an assignment must refuse.
-        let datum = if of.name.is_some() && of.sql != SqlType::Text {
-            self.convert(datum, &of.sql.clone().into())?
-        } else {
-            datum
+        let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
+            true => self.convert(datum, &Type { sql: of.sql.clone(), name: None })?,
+            false => datum,
         };
         let is_kin = datum.of.rank().zip(of.rank()).is_some_and(|(one, other)| one.0 == other.0);
         let is_spelled = of.sql == SqlType::Text && matches!(datum.of.sql, SqlType::Bool | SqlType::Char(_));
@@ -362,7 +362,22 @@ impl Session {
     /// Converts a value for a variable. The fields of a row are assigned by position.
     pub(super) fn coerce(&mut self, value: Value, declared: &Declared) -> Result<Value, SqlError> {
         match (value, declared) {
-            (value, Declared::Value(of)) => self.convert(self.scalar_of(value), of).map(Value::Scalar),
+            (record @ Value::Record(Record { of: None, .. }), Declared::Value(of))
+                if let Some(fields) = of.fields() =>
+            {
+                let mut row = self.coerce(record, &Declared::Row(fields))?;
+                if let Value::Record(row) = &mut row {
+                    row.of = Some(of.clone());
+                }
+                Ok(row)
+            }
+            (value, Declared::Value(of)) => self.convert(self.scalar_of(value), of).map(Value::of),
+            (Value::Scalar(datum), _)
+                if datum.of.fields().is_some()
+                    && let record @ Value::Record(_) = Value::of(datum.clone()) =>
+            {
+                self.coerce(record, declared)
+            }
             (Value::Record(record), Declared::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
                 let mut row = Record { is_null: record.is_null, ..Record::null(fields) };
                 for (field, value) in row.values.iter_mut().zip(record.values) {
@@ -374,7 +389,7 @@ impl Session {
             (value, _) if value.is_null() => Ok(Value::null(declared)),
             (value, Declared::Row(fields)) => {
                 let values = self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, of)| of))?;
-                Ok(Value::Record(Record { fields: Arc::clone(fields), values, is_null: false }))
+                Ok(Value::Record(Record { fields: Arc::clone(fields), values, is_null: false, of: None }))
             }
             _ => Err(SqlError::unsupported("a variable of type record takes only rows of queries and other records")
                 .with_hint("Use SELECT * INTO.")),
@@ -395,7 +410,18 @@ impl Session {
 
 /// The name of an input of a compiled expression. It has the type, so that the text is a key for the cache.
 fn input_name(place: usize, of: &Type) -> String {
-    format!("{place} {}", of.sql)
+    match of.sql.record() {
+        Some(_) => format!("{place} {} {}", of.sql.stored(), of.sql.oid()),
+        None => format!("{place} {}", of.sql),
+    }
+}
+
+fn input_field(place: usize, of: &Type) -> Field {
+    let field = of.sql.field(&input_name(place, of), true);
+    match of.sql.record().filter(|record| record.oid != 0) {
+        Some(_) => Modifier::UserType(of.sql.oid()).mark(field),
+        None => field,
+    }
 }
 
 fn input(place: usize, of: &Type) -> String {
@@ -453,7 +479,7 @@ fn show_record(
             .collect::<Vec<_>>()
             .join(", "),
         Usage::Fields => record.values.iter().map(show).collect::<Vec<_>>().join(", "),
-        Usage::Json if !record.is_null => {
+        Usage::Json if !record.is_null && record.of.is_none() => {
             let pairs: Vec<_> = fields.map(|(name, value)| format!("{}, {}", literal(name), show(value))).collect();
             format!("_row_to_json({})", pairs.join(", "))
         }

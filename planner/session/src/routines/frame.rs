@@ -6,7 +6,7 @@ use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::{Datum, Fields, record_text};
+use meridian_planner_catalog::routines::datum::{Datum, Fields, Type, record_text};
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::routines::template::Reference;
 use meridian_proto::SqlType;
@@ -57,6 +57,8 @@ pub(super) struct Record {
     pub values: Vec<Datum>,
     /// Whether the record itself is NULL, and not only its fields.
     pub is_null: bool,
+    /// The composite type of the record, if it has one.
+    pub of: Option<Type>,
 }
 
 /// The result of a statement.
@@ -80,6 +82,7 @@ impl Rows {
             fields: Arc::clone(&self.fields),
             values: self.columns.iter().map(|of| of.row(row)).collect(),
             is_null: false,
+            of: None,
         }
     }
 }
@@ -90,18 +93,35 @@ impl Record {
             fields: Arc::clone(fields),
             values: fields.iter().map(|(_, of)| Datum::null(of)).collect(),
             is_null: true,
+            of: None,
         }
     }
 
+    /// The record as one value: that of its composite type, or else a text.
     pub fn text(&self, format: &Format) -> Datum {
+        let typed =
+            |of: &Type| if self.is_null { Some(Datum::null(of)) } else { Datum::of_fields(&self.values, 1, of).ok() };
+        if let Some(datum) = self.of.as_ref().and_then(typed) {
+            return datum;
+        }
         Datum::text((!self.is_null).then(|| record_text(&self.values, format)).as_deref())
     }
 }
 
 impl Value {
+    /// A value of a composite type is a record, so that its fields can be read and assigned.
+    pub fn of(datum: Datum) -> Self {
+        match datum.fields() {
+            Some((fields, values)) => {
+                Self::Record(Record { fields, values, is_null: datum.is_null(), of: Some(datum.of) })
+            }
+            None => Self::Scalar(datum),
+        }
+    }
+
     pub fn null(declared: &Declared) -> Self {
         match declared {
-            Declared::Value(of) => Self::Scalar(Datum::null(of)),
+            Declared::Value(of) => Self::of(Datum::null(of)),
             Declared::Row(fields) => Self::Record(Record::null(fields)),
             Declared::Record => Self::Record(Record::null(&Fields::default())),
             Declared::Void | Declared::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
@@ -123,7 +143,7 @@ impl Variable {
 
     pub fn scalar(name: &str, datum: Datum) -> Self {
         let declared = Declared::Value(datum.of.clone());
-        Self::with(name, Value::Scalar(datum), declared)
+        Self::with(name, Value::of(datum), declared)
     }
 
     fn with(name: &str, value: Value, declared: Declared) -> Self {

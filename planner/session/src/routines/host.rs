@@ -93,7 +93,8 @@ impl SessionHost {
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
         // The source has the snapshot and the transaction's own rows.
         let snapshot = StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command };
-        let overlay = Overlay::clone(&catalog.overlay);
+        let has_writing_caller = catalog.overlay.has_writing_caller || !environment.read_only;
+        let overlay = Overlay { has_writing_caller, ..Overlay::clone(&catalog.overlay) };
         session.transaction = Some(OpenTransaction::of_reader(environment.transaction_us, overlay, snapshot));
         session.code.source = Some(Arc::clone(&catalog.source));
         session

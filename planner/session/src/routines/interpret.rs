@@ -340,6 +340,15 @@ impl<'s> Interpreter<'s> {
     }
 
     fn assign(&mut self, frame: &mut Frame, target: &Target, value: Value) -> Result<(), SqlError> {
+        if let (None, [outer @ .., name]) = (frame.find(target), target.as_slice())
+            && outer.len() > 1
+        {
+            // `r.c.a` is a field of the composite value in `r.c`.
+            let mut whole =
+                Variable::scalar(&outer.join("."), self.session.scalar_of(frame.value(&frame.target(outer)?)?));
+            self.assign_field(&mut whole, name, value)?;
+            return self.assign(frame, &outer.to_vec(), whole.value);
+        }
         let Reference { variable, field } = frame.target(target)?;
         let variable = &mut frame.variables[variable];
         if variable.is_constant {
@@ -348,8 +357,14 @@ impl<'s> Interpreter<'s> {
                 format!("variable \"{}\" is declared CONSTANT", variable.names[0]),
             ));
         }
-        let Some(field) = field else { return self.store(variable, value) };
-        let (position, old) = variable.field(&field)?;
+        match field {
+            Some(field) => self.assign_field(variable, &field, value),
+            None => self.store(variable, value),
+        }
+    }
+
+    fn assign_field(&mut self, variable: &mut Variable, field: &str, value: Value) -> Result<(), SqlError> {
+        let (position, old) = variable.field(field)?;
         let new = self.session.convert(self.session.scalar_of(value), &old.of)?;
         if let Value::Record(record) = &mut variable.value {
             (record.values[position], record.is_null) = (new, false);

@@ -11,6 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::routines::callee::{Callee, Candidate, Declared, choose};
+use meridian_planner_catalog::routines::datum::Fields;
 use meridian_planner_catalog::routines::datum::{Datum, Type};
 use meridian_planner_catalog::routines::function::{Calls, Results};
 use meridian_planner_catalog::routines::lookup::INTERNAL;
@@ -243,13 +244,15 @@ impl Session {
             return Ok(None);
         };
         let skips_rows = routine.is_strict && values.iter().any(|datum| datum.values.null_count() > 0);
-        if skips_rows || routine.returns_set || routine.is_definer || !routine.settings.is_empty() {
+        // A variable holds the fields of only one record.
+        let has_records = callee.types.iter().any(|of| matches!(of.sql, SqlType::Record(_)));
+        if skips_rows || has_records || routine.returns_set || routine.is_definer || !routine.settings.is_empty() {
             return Ok(None);
         }
         match self.body_of(callee)?.as_ref() {
             Body::Sql(statements) if statements.len() == 1 => {
                 let column = self.evaluate_simple(&Frame::of_call(callee, values), &statements[0], count)?;
-                column.map(|column| self.convert(column, of)).transpose()
+                column.map(|column| self.result_of(vec![column], of)).transpose()
             }
             _ => Ok(None),
         }
@@ -345,6 +348,7 @@ impl Session {
         }
         match callee.result {
             Declared::Void => Ok(()),
+            Declared::Value(ref of) if rows.count == 0 && of.fields().is_some() => Ok(()),
             _ if callee.routine.returns_set => self.return_rows(frame, rows.columns),
             _ => self.return_rows(frame, rows.record(0).values),
         }
@@ -356,6 +360,10 @@ impl Session {
         let row = match (value, &callee.result) {
             (_, Declared::Void) => vec![Datum::text(Some(""))],
             (None, _) => callee.outputs().map(|place| self.scalar_of(frame.variables[place].value.clone())).collect(),
+            (Some(record @ Value::Record(_)), declared @ Declared::Value(_)) => {
+                let value = self.coerce(record, declared)?;
+                vec![self.scalar_of(value)]
+            }
             (Some(value), Declared::Value(_)) => vec![self.scalar_of(value)],
             (Some(value), Declared::Trigger) if value.is_null() => return Ok(()),
             (Some(value), Declared::Row(fields)) if value.is_null() => {
@@ -372,13 +380,32 @@ impl Session {
 
     pub(super) fn return_rows(&mut self, frame: &mut Frame, columns: Vec<Datum>) -> Result<(), SqlError> {
         let wanted = frame.callee.as_ref().map(|callee| callee.columns()).unwrap_or_default();
-        let piece = self.convert_row(columns, wanted.iter().map(|(_, of)| of))?;
+        let piece = match frame.callee.as_ref().map(|callee| &callee.result) {
+            Some(Declared::Value(of)) => vec![self.result_of(columns, of)?],
+            _ => self.convert_row(columns, wanted.iter().map(|(_, of)| of))?,
+        };
         if let Some(memory) = &frame.memory {
             let sizes = piece.iter().filter_map(|column| column.values.to_data().get_slice_memory_size().ok());
             memory.try_grow(sizes.map(|bytes| bytes + PIECE_BYTES).sum())?;
         }
         frame.rows.push(piece);
         Ok(())
+    }
+
+    /// The one column of a result. For a composite type the query may have returned the fields.
+    fn result_of(&mut self, columns: Vec<Datum>, of: &Type) -> Result<Datum, SqlError> {
+        let is_whole = |fields: &Fields| match (columns.as_slice(), &fields[..]) {
+            // A record without a type of its own has arrived as a text.
+            ([only], [(_, field)]) => {
+                only.of.sql == of.sql || (only.of.sql == SqlType::Text && field.sql.stored() != SqlType::Text)
+            }
+            (columns, _) => columns.len() == 1,
+        };
+        let Some(fields) = of.fields().filter(|fields| !is_whole(fields)) else {
+            return Ok(self.convert_row(columns, [of].into_iter())?.remove(0));
+        };
+        let count = columns.first().map_or(1, |first| first.values.len());
+        Datum::of_fields(&self.convert_row(columns, fields.iter().map(|(_, of)| of))?, count, of)
     }
 
     pub(super) fn convert_row<'a>(

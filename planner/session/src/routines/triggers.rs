@@ -494,7 +494,7 @@ fn record(fields: &Fields, rows: Option<&RecordBatch>, row: usize) -> Record {
         .iter()
         .zip(rows.columns())
         .map(|((_, of), values)| Datum { values: values.slice(row, 1), of: of.clone() });
-    Record { fields: Arc::clone(fields), values: values.collect(), is_null: false }
+    Record { fields: Arc::clone(fields), values: values.collect(), is_null: false, of: None }
 }
 
 fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &Fields) -> Vec<Variable> {

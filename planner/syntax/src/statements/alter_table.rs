@@ -1,6 +1,7 @@
 //! Parses ALTER TABLE and CREATE INDEX to actions on one table.
 
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
@@ -15,6 +16,7 @@ use super::constraints::{ConstraintSpec, SpecKind, plain_column};
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
+use crate::spellings::keyword;
 use crate::tokens::Cursor;
 use crate::types::modifier;
 
@@ -86,9 +88,12 @@ pub enum TableAction {
 
 #[derive(Clone, Debug)]
 pub enum IdentityChange {
-    Drop { if_exists: bool },
+    Drop {
+        if_exists: bool,
+    },
     SetAlways(bool),
-    Restart(SequenceChange),
+    /// RESTART, and SET of the sequence's options.
+    Options(SequenceChange),
 }
 
 #[derive(Clone, Debug)]
@@ -105,6 +110,8 @@ pub struct NewColumn {
     pub column: Column,
     pub constraints: Vec<ConstraintSpec>,
     pub sequence: Option<Sequence>,
+    /// SEQUENCE NAME of an identity column.
+    pub sequence_name: Option<String>,
     pub generated: Option<GeneratedKind>,
     /// Name of the type, unless it is built in.
     pub user_type: Option<Name>,
@@ -127,7 +134,10 @@ pub(crate) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, 
     let words = 1 + usize::from(cursor.is_word_at(1, "column"));
     let follows = |form: &[&str]| form.iter().zip(words + 1..).all(|(word, at)| cursor.is_word_at(at, word));
     let forms: [&[&str]; 4] = [&["add", "generated"], &["set", "generated"], &["drop", "identity"], &["restart"]];
-    if !(cursor.is_word("alter") && forms.into_iter().any(follows)) {
+    let sets_option = ["increment", "minvalue", "maxvalue", "start", "cache", "cycle", "no"]
+        .iter()
+        .any(|option| follows(&["set", option]));
+    if !(cursor.is_word("alter") && (forms.into_iter().any(follows) || sets_option)) {
         return Ok(None);
     }
     cursor.skip(words);
@@ -152,7 +162,9 @@ fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
     } else if cursor.eat_words(&["set", "generated", "by", "default"]) {
         IdentityChange::SetAlways(false)
     } else {
-        IdentityChange::Restart(sequence_change(cursor)?)
+        let options: Vec<_> = cursor.rest().iter().filter(|word| keyword(word) != Keyword::SET).cloned().collect();
+        cursor.skip(cursor.rest().len());
+        IdentityChange::Options(sequence_change(&mut Cursor::new(cursor.text, &options))?)
     })
 }
 

@@ -13,6 +13,7 @@ use super::alter_table::NewColumn;
 use super::constraints;
 use super::sequences::{of_type, serial_type, with_options};
 use crate::name::{Name, identifier, object_name};
+use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
 use crate::types::{modifier, sql_type};
 
@@ -25,7 +26,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         let new = new_column(definition)?;
         let id = ColumnId(columns.len() as u16 + 1);
         specs.extend(new.constraints);
-        sequences.extend(new.sequence.map(|sequence| (id, sequence)));
+        sequences.extend(new.sequence.map(|sequence| (id, sequence, new.sequence_name)));
         generated.extend(new.generated.map(|kind| Generated { column: id, kind }));
         user_types.extend(new.user_type.map(|name| (columns.len(), name)));
         let column = new.column;
@@ -85,10 +86,13 @@ pub(crate) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlEr
         sequence = own;
     }
     column.not_null |= sequence.is_some();
+    let mut names = definition.options.iter().filter_map(|option| option.name.as_ref());
+    let sequence_name = names.find(|name| name.quote_style == Some(SEQUENCE_QUOTE)).map(|name| name.value.clone());
     Ok(NewColumn {
         column,
         constraints,
         sequence,
+        sequence_name,
         user_type: user_type(&definition.data_type),
         generated,
         if_not_exists: false,

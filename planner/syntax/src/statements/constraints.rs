@@ -15,6 +15,7 @@ use crate::name::{Name, identifier, object_name};
 use crate::statement::Statement;
 use crate::tokens::{Cursor, offset_of, slice, tokenize};
 use crate::trees::parse_expression;
+use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
 
 /// A constraint as written in a statement, with columns and tables by name.
@@ -45,10 +46,10 @@ pub enum SpecKind {
 
 /// Names of all columns in an expression.
 pub fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
+    let (mut names, fields) = (BTreeSet::new(), field_places(expr));
     let _: ControlFlow<()> = visit_expressions(expr, |expr| {
         match expr {
-            ast::Expr::Identifier(name) => names.insert(identifier(name)),
+            ast::Expr::Identifier(name) if !fields.contains(&name.span) => names.insert(identifier(name)),
             ast::Expr::CompoundIdentifier(names_of) => {
                 names_of.last().is_some_and(|name| names.insert(identifier(name)))
             }
@@ -116,8 +117,9 @@ pub(crate) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError
 /// The text of an expression after a column was renamed.
 pub fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     let mut expr = parse_expression(text)?;
+    let fields = field_places(&expr);
     let rename = |name: &mut ast::Ident| {
-        if identifier(name) == from {
+        if identifier(name) == from && !fields.contains(&name.span) {
             *name = ast::Ident::with_quote('"', to);
         }
     };

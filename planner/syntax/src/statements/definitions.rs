@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
 
+use super::composites::{attribute_changes, attributes};
 use super::domains::domain_change;
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
@@ -11,12 +12,17 @@ use crate::name::Name;
 use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
 use crate::tokens::Cursor;
 
-/// `CREATE TYPE name AS ENUM ('label', ...)`
+/// `CREATE TYPE name AS ENUM ('label', ...)` and `CREATE TYPE name AS (attribute type, ...)`
 pub(crate) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let name = qualified(cursor)?;
-    if !cursor.eat_words(&["as", "enum"]) {
-        return Err(SqlError::unsupported("CREATE TYPE is not supported for other types than ENUM"));
+    let is_defined = cursor.eat_word("as");
+    if is_defined && cursor.peek() == Some(&Token::LParen) {
+        let kind = attributes(cursor)?;
+        return Ok(Statement::CreateObject(CreateObject { name, kind, replaces: false, if_not_exists: false }.into()));
+    }
+    if !is_defined || !cursor.eat_word("enum") {
+        return Err(SqlError::unsupported("CREATE TYPE is supported only for enum and composite types"));
     }
     cursor.expect(&Token::LParen)?;
     let mut labels = Vec::new();
@@ -54,6 +60,10 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
         }
         Dropped::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
+        Dropped::Type | Dropped::Domain if cursor.eat_words(&["set", "schema"]) => {
+            ObjectChange::Move(cursor.identifier()?)
+        }
+        Dropped::Type if cursor.is_word_at(1, "attribute") => attribute_changes(cursor)?,
         Dropped::Domain => domain_change(cursor)?,
         _ => {
             return Err(SqlError::unsupported(format!(

@@ -39,9 +39,7 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
     let is_on_value = cursor.is_word_at(1, "default") || cursor.is_word_at(1, "not");
     let head = if is_on_value { format!("ALTER TABLE t ALTER \"{}\"", Domain::VALUE) } else { "ALTER TABLE t".into() };
     let unsupported = || SqlError::unsupported("this form of ALTER DOMAIN is not supported");
-    if cursor.is_word_at(1, "schema") {
-        return Err(unsupported());
-    }
+
     let ast::Statement::AlterTable(alter) = within(cursor, &head, "")? else { return Err(cursor.error()) };
     let actions = alter_table(alter)?.actions;
     cursor.skip(cursor.rest().len());
@@ -54,7 +52,7 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
 }
 
 /// Parses the rest of a statement between two texts.
-fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
+pub(super) fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
     let added = |text| {
         let tokens = tokenize(text)?.into_iter().map(|token| TokenWithSpan::new(token.token, Span::empty()));
         Ok::<_, SqlError>(tokens.collect::<Vec<_>>())
@@ -70,7 +68,7 @@ pub fn types_in(text: &str) -> Vec<Name> {
         let mut cursor = Cursor::new(text, &tokens[at..]);
         let is_short = cursor.eat(&Token::DoubleColon);
         let (schema, name) = (is_short || cursor.eat_word("as")).then(|| cursor.qualified().ok()).flatten()?;
-        (is_short || cursor.eat(&Token::RParen)).then_some(Name { schema, name })
+        (is_short || cursor.eat(&Token::RParen) || cursor.eat(&Token::LBracket)).then_some(Name { schema, name })
     };
     (0..tokens.len()).filter_map(name_after).collect()
 }

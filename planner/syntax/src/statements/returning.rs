@@ -5,10 +5,12 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
 
 use super::update_delete::{Target, any_expression, has_query, select, value_name};
 use crate::name::identifier;
 use crate::output_names;
+use crate::type_names::field_places;
 use crate::walk::visit_expressions_mut;
 
 /// Name of the relation with the written rows.
@@ -41,7 +43,12 @@ impl Returning {
         for item in &self.items {
             let ast::SelectItem::UnnamedExpr(expr) = item else { return None };
             let name = column_name(expr).filter(|_| self.target.has_column(table, expr) == Some(true))?;
-            positions.push(table.schema.position(&identifier(name)).filter(|position| !positions.contains(position))?);
+            let position = table.schema.position(&identifier(name)).filter(|position| !positions.contains(position))?;
+            // Only a plan knows whether a user's type is a composite one.
+            if table.schema.columns[position].modifier.and_then(Modifier::type_oid).is_some() {
+                return None;
+            }
+            positions.push(position);
         }
         Some(positions)
     }
@@ -128,8 +135,10 @@ impl Returning {
             take(value);
             return Ok(());
         }
+        let fields = field_places(&*item);
         let _: ControlFlow<()> = visit_expressions_mut(item, |expr| {
-            if self.target.has_column(table, expr).is_some() && !is_own(expr) {
+            let is_field = matches!(expr, ast::Expr::Identifier(name) if fields.contains(&name.span));
+            if self.target.has_column(table, expr).is_some() && !is_own(expr) && !is_field {
                 take(expr);
             }
             ControlFlow::Continue(())
@@ -169,7 +178,7 @@ pub fn factors(from: &[ast::TableWithJoins]) -> impl Iterator<Item = &ast::Table
     from.iter().flat_map(|from| std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)))
 }
 
-fn shown_name(factor: &ast::TableFactor) -> Option<&ast::Ident> {
+pub(super) fn shown_name(factor: &ast::TableFactor) -> Option<&ast::Ident> {
     match factor {
         ast::TableFactor::Table { alias: None, name, .. } => name.0.last()?.as_ident(),
         ast::TableFactor::Table { alias, .. }

@@ -1,6 +1,5 @@
 //! UPDATE, DELETE and TRUNCATE. A query finds the rows to change and computes their new values.
 
-use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -8,14 +7,16 @@ use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::HIDDEN_PREFIX;
-use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_COLUMN};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
+use super::assignments::assignments;
+pub use super::assignments::is_default;
 use super::returning::Returning;
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::{CONDITION_QUOTE, NO_CTE, is_only};
 use crate::statement::{ConflictTarget, ConflictUpdate, OnConflict, Statement};
 use crate::tokens::Cursor;
-use crate::trees::{parse_expression, parse_query_text, parse_sql};
+use crate::trees::{parse_query_text, parse_sql};
 use crate::walk::{visit_expressions, visit_expressions_mut, visit_relations};
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
@@ -185,14 +186,8 @@ pub(crate) fn update(mut update: ast::Update, with: Option<ast::With>) -> Result
         Some(ast::UpdateTableFromKind::BeforeSet(_)) => return Err(no_table()),
     };
     let returning = update.returning.map(|items| Returning::new(&target, &with, items));
-    Ok(Change {
-        target,
-        with,
-        others,
-        selection: update.selection,
-        values: Some(assignments(update.assignments)?),
-        returning,
-    })
+    let values = Some(assignments(update.assignments, &target.shown)?);
+    Ok(Change { target, with, others, selection: update.selection, values, returning })
 }
 
 fn only_table(from: &[ast::TableWithJoins], is_postgresql: bool) -> Result<Target, SqlError> {
@@ -222,75 +217,6 @@ pub(crate) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     })
 }
 
-pub(crate) fn assignments(all: Vec<ast::Assignment>) -> Result<Vec<(String, ast::Expr)>, SqlError> {
-    let mut values = Vec::new();
-    all.into_iter().try_for_each(|assignment| assign(assignment, &mut values))?;
-    let mut seen = HashSet::new();
-    if let Some((column, _)) = values.iter().find(|(column, _)| !seen.insert(column)) {
-        return Err(SqlError::new(SYNTAX_ERROR, format!("multiple assignments to same column \"{column}\"")));
-    }
-    Ok(values)
-}
-
-/// One scalar subquery for each column of `SET (a, b) = (SELECT ...)`.
-fn columns_of_subquery(query: &ast::Query, count: usize) -> Result<Vec<ast::Expr>, SqlError> {
-    let names: Vec<String> = (0..count).map(|index| format!("c{index}")).collect();
-    names
-        .iter()
-        .map(|name| {
-            parse_expression(&format!("(SELECT {name} FROM ({query}) AS \"meridian.set\" ({}))", names.join(", ")))
-        })
-        .collect()
-}
-
-/// Adds the columns and values of an assignment: `a = 1` or `(a, b) = (1, 2)`.
-fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) -> Result<(), SqlError> {
-    // A dotted name would be a field of a composite value.
-    let column = |name: &ast::ObjectName| match object_name(name)? {
-        Name { schema: None, name } => Ok(name),
-        Name { schema: Some(column), .. } => {
-            Err(SqlError::new(UNDEFINED_COLUMN, format!("cannot assign to a field of column \"{column}\"")))
-        }
-    };
-    match assignment.target {
-        ast::AssignmentTarget::ColumnName(name) => values.push((column(&name)?, assignment.value)),
-        ast::AssignmentTarget::Tuple(names) => {
-            let given = match as_tuple(assignment.value) {
-                ast::Expr::Tuple(given) if given.len() == names.len() => given,
-                ast::Expr::Tuple(_) => {
-                    return Err(SqlError::new(SYNTAX_ERROR, "number of columns does not match number of values"));
-                }
-                ast::Expr::Subquery(query) => columns_of_subquery(&query, names.len())?,
-                _ => {
-                    return Err(SqlError::unsupported(
-                        "source for a multiple-column UPDATE item must be a sub-SELECT or a list",
-                    ));
-                }
-            };
-            for (name, value) in names.iter().zip(given) {
-                values.push((column(name)?, value));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Spells `ROW(a, b)` as `(a, b)`.
-pub fn as_tuple(value: ast::Expr) -> ast::Expr {
-    let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = &value else {
-        return value;
-    };
-    if !name.to_string().eq_ignore_ascii_case("row") {
-        return value;
-    }
-    let field = |argument: &ast::FunctionArg| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(field)) => Some(field.clone()),
-        _ => None,
-    };
-    let fields: Option<Vec<_>> = list.args.iter().map(field).collect();
-    fields.map_or(value, ast::Expr::Tuple)
-}
-
 pub(crate) fn on_conflict(
     conflict: ast::OnConflict,
     shown: String,
@@ -311,17 +237,11 @@ pub(crate) fn on_conflict(
             return Err(SqlError::new(SYNTAX_ERROR, message).with_hint("For example, ON CONFLICT (column_name)."));
         }
         ast::OnConflictAction::DoUpdate(update) => {
-            let values = assignments(update.assignments)?;
+            let values = assignments(update.assignments, &ast::Ident::with_quote('"', &shown))?;
             Some(ConflictUpdate { with, values, condition: update.selection })
         }
     };
     Ok(OnConflict { target, update, shown })
-}
-
-/// Whether an expression is the keyword DEFAULT. Elsewhere that word cannot stand alone.
-pub fn is_default(expr: &ast::Expr) -> bool {
-    matches!(expr, ast::Expr::Identifier(name)
-        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
 /// The number of a parameter, counted from 1.

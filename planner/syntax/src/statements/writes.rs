@@ -1,5 +1,4 @@
-//! Parses statements that write rows. MERGE becomes one UPDATE, DELETE or INSERT for each WHEN clause. Parts of a
-//! statement that write or lock become steps, which run before it.
+//! Parses statements that write rows. Parts of a statement that write or lock become steps, which run before it.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -7,26 +6,20 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, VisitMut};
 use meridian_planner_base::error::SqlError;
-use meridian_proto::sqlstate::SYNTAX_ERROR;
 
+use super::assignments::{Destination, whole_columns};
 use super::insert_values::Values;
 use super::locking::locking_query;
+use super::merge::{foreign_syntax, merge};
 use super::returning::Returning;
 use super::update_delete;
-use super::update_delete::{Change, Target, all_of, has_query, is_default, numbered_items, select};
-use crate::name::{Name, identifier, object_name};
+use super::update_delete::value_name;
+use super::update_delete::{Target, has_query, numbered_items, select};
+use crate::name::{Name, identifier};
 use crate::statement::{Insert, InsertSource, Query, Statement};
 use crate::tokens::{Cursor, tokenize};
 use crate::trees::parse_sql;
 use crate::walk::{Walk, WalkMut};
-
-#[derive(Clone, Debug)]
-pub struct Merge {
-    pub table: Name,
-    pub matched: Vec<Change>,
-    /// The INSERTs of WHEN NOT MATCHED, each with the positions in its list that are DEFAULT.
-    pub unmatched: Vec<(Insert, Vec<bool>)>,
-}
 
 #[derive(Clone, Debug)]
 pub struct Steps {
@@ -195,6 +188,11 @@ fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, Sq
     target.unqualify(&mut insert.returning);
     target.unqualify(&mut insert.on);
     let returning = insert.returning.map(|items| Returning::new(&target, &with, items));
+    let destinations = insert.columns.iter().map(Destination::try_new).collect::<Result<Vec<_>, _>>()?;
+    let mut columns = destinations.iter().map(|of| of.column.clone()).collect();
+    if let Some(query) = insert.source.as_mut().filter(|_| !destinations.iter().all(Destination::is_whole)) {
+        columns = join_parts(&target.name, &destinations, query)?;
+    }
     let source = match insert.source {
         None => InsertSource::Values(Values::try_new(vec![Vec::new()])?),
         Some(query) => insert_source(query, with.clone())?,
@@ -206,14 +204,48 @@ fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, Sq
         }
         Some(_) => return Err(foreign_syntax()),
     };
-    Ok(Insert {
-        table: target.name,
-        columns: column_names(&insert.columns)?,
-        source,
-        conflict,
-        returning,
-        overrides: false,
-    })
+    Ok(Insert { table: target.name, columns, source, conflict, returning, overrides: false })
+}
+
+/// Makes one value of those for the fields of each column. Returns the columns in their new order.
+fn join_parts(table: &Name, destinations: &[Destination], query: &mut ast::Query) -> Result<Vec<String>, SqlError> {
+    let mut columns = Vec::new();
+    let mut joined = |row: Vec<ast::Expr>| {
+        let values: Vec<ast::Expr>;
+        (columns, values) = whole_columns(table, destinations, row)?.into_iter().unzip();
+        Ok::<_, SqlError>(values)
+    };
+    if let ast::SetExpr::Values(values) = query.body.as_mut() {
+        for row in &mut values.rows {
+            row.content = joined(std::mem::take(&mut row.content))?;
+        }
+        return Ok(columns);
+    }
+    // A subquery would make texts of the literals that are to get the types of the fields.
+    if let ast::SetExpr::Select(select) = query.body.as_mut()
+        && query.order_by.is_none()
+        && select.distinct.is_none()
+        && matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if keys.is_empty())
+        && let Some(row) = select.projection.iter().map(value_of).collect()
+    {
+        select.projection = numbered_items(joined(row)?.iter());
+        return Ok(columns);
+    }
+    let names: Vec<_> = (0..destinations.len()).map(value_name).collect();
+    let listed = names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let values = joined(names.into_iter().map(ast::Expr::Identifier).collect())?;
+    *query = select(&format!("SELECT 1 FROM (SELECT 1) \"meridian.parts\" ({listed})"), None, |select| {
+        select.projection = numbered_items(values.iter());
+        if let ast::TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
+            **subquery = query.clone();
+        }
+    })?;
+    Ok(columns)
+}
+
+fn value_of(item: &ast::SelectItem) -> Option<ast::Expr> {
+    let (ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. }) = item else { return None };
+    Some(expr.clone())
 }
 
 /// The rows of an INSERT. Plain VALUES are kept as rows, because they may contain DEFAULT, and because their untyped
@@ -234,84 +266,4 @@ fn insert_source(mut query: Box<ast::Query>, with: Option<ast::With>) -> Result<
         }
         _ => Ok(InsertSource::Query(query.into())),
     }
-}
-
-fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlError> {
-    let target = Target::of_factor(&parsed.table)?;
-    target.unqualify(&mut parsed);
-    if let ast::TableFactor::Table { name, .. } = &mut parsed.table {
-        *name = target.beside(&with);
-    }
-    let from = |relation: ast::TableFactor| vec![ast::TableWithJoins { relation, joins: Vec::new() }];
-    let partner = select("SELECT 1", None, |select| {
-        (select.from, select.selection) = (from(parsed.table), Some(*parsed.on.clone()))
-    })?;
-    // The conditions for the rows that no earlier clause has taken: unmatched ones, and matched ones.
-    let mut left =
-        [Some(vec![ast::Expr::Exists { subquery: Box::new(partner), negated: true }]), Some(vec![*parsed.on])];
-    let mut merge = Merge { table: target.name.clone(), matched: Vec::new(), unmatched: Vec::new() };
-    let rows = Change { target, with, others: from(parsed.source), selection: None, values: None, returning: None };
-    for clause in parsed.clauses {
-        if clause.clause_kind == ast::MergeClauseKind::NotMatchedBySource || parsed.output.is_some() {
-            return Err(foreign_syntax());
-        }
-        let left = &mut left[usize::from(clause.clause_kind == ast::MergeClauseKind::Matched)];
-        let unreachable =
-            || SqlError::new(SYNTAX_ERROR, "unreachable WHEN clause specified after unconditional WHEN clause");
-        let conditions = left.take().ok_or_else(unreachable)?;
-        let selection = all_of(conditions.iter().chain(&clause.predicate).cloned());
-        *left = clause
-            .predicate
-            .map(|taken| [conditions, vec![ast::Expr::IsNotTrue(ast::Expr::Nested(taken.into()).into())]].concat());
-        merge.add(clause.action, Change { selection, ..rows.clone() })?;
-    }
-    Ok(merge)
-}
-
-impl Merge {
-    /// Adds the action of a WHEN clause. `rows` has the source and the clause's condition.
-    fn add(&mut self, action: ast::MergeAction, rows: Change) -> Result<(), SqlError> {
-        match action {
-            ast::MergeAction::DoNothing { .. } => {}
-            ast::MergeAction::Delete { .. } => self.matched.push(rows),
-            ast::MergeAction::Update(ast::MergeUpdateExpr {
-                kind: ast::MergeUpdateKind::Set(set),
-                update_predicate: None,
-                delete_predicate: None,
-                ..
-            }) => self.matched.push(Change { values: Some(update_delete::assignments(set)?), ..rows }),
-            ast::MergeAction::Insert(ast::MergeInsertExpr {
-                columns,
-                kind: ast::MergeInsertKind::Values(values),
-                insert_predicate: None,
-                ..
-            }) if values.rows.len() == 1 => {
-                let cells = &values.rows[0].content;
-                let query = select("SELECT 1", rows.with, |select| {
-                    select.projection = numbered_items(cells.iter().filter(|cell| !is_default(cell)));
-                    (select.from, select.selection) = (rows.others, rows.selection);
-                })?;
-                let (columns, source) = (column_names(&columns)?, InsertSource::Query(query.into()));
-                let insert = Insert {
-                    table: rows.target.name,
-                    columns,
-                    source,
-                    conflict: None,
-                    returning: None,
-                    overrides: false,
-                };
-                self.unmatched.push((insert, cells.iter().map(is_default).collect()));
-            }
-            _ => return Err(foreign_syntax()),
-        }
-        Ok(())
-    }
-}
-
-fn column_names(names: &[ast::ObjectName]) -> Result<Vec<String>, SqlError> {
-    names.iter().map(|name| object_name(name).map(|name| name.name)).collect()
-}
-
-fn foreign_syntax() -> SqlError {
-    SqlError::new(SYNTAX_ERROR, "syntax error: PostgreSQL 15 does not have this form of the statement")
 }

@@ -10,9 +10,11 @@ SELECT statement, false FROM (
     SELECT 2, rel, format('ALTER SEQUENCE %s OWNED BY %s.%I', rel, owner, attname)
     FROM sequences WHERE owner IS NOT NULL AND NOT is_identity
     UNION ALL
-    SELECT 3, rel, format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT %s', rel, attname,
-                          regexp_replace(expression, '::json$', '::jsonb'))
+    SELECT 3, rel, format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT %s', rel, attname, expression)
     FROM columns WHERE expression IS NOT NULL AND attgenerated = ''
+    UNION ALL
+    SELECT 3, oid, format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, expression)
+    FROM domains WHERE expression IS NOT NULL
     UNION ALL
     SELECT CASE contype WHEN 'f' THEN 6 ELSE 4 END, oid,
            format('ALTER TABLE %s ADD CONSTRAINT %I %s', rel, conname, pg_get_constraintdef(oid))

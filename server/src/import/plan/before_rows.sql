@@ -6,22 +6,39 @@ SELECT statement, is_required FROM (
            format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
                   string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder)), true
     FROM pg_type t JOIN pg_enum ON enumtypid = t.oid
-    WHERE typnamespace IN (SELECT oid FROM schemas) OR t.oid IN (SELECT type_id FROM columns) GROUP BY t.oid
+    WHERE typnamespace IN (SELECT oid FROM schemas) OR t.oid IN (SELECT typbasetype FROM domains)
+       OR t.oid IN (SELECT unnest(ARRAY[type_id, element_id]) FROM attributes)
+    GROUP BY t.oid
+    UNION ALL
+    SELECT 2, oid::bigint, format('CREATE DOMAIN %s AS %s%s', oid::regtype, format_type(typbasetype, typtypmod),
+                                  CASE WHEN typnotnull THEN ' NOT NULL' END), true
+    FROM domains
+    UNION ALL
+    -- An attribute may be of a younger type, so all attributes come after all types.
+    SELECT 2, oid::bigint, format('CREATE TYPE %s AS ()', oid::regtype), true FROM own_types WHERE typtype = 'c'
+    UNION ALL
+    SELECT 3, attnum, format('ALTER TYPE %s ADD ATTRIBUTE %I %s', oid::regtype, attname, target_type), true
+    FROM own_types JOIN attributes ON rel = typrelid
     UNION ALL
     -- A generated column may call a function.
-    SELECT 3, oid::bigint, rtrim(overlay(pg_get_functiondef(oid) PLACING 'CREATE' FROM 1 FOR 17), E'\n'), false
+    SELECT 4, oid::bigint, rtrim(overlay(pg_get_functiondef(oid) PLACING 'CREATE' FROM 1 FOR 17), E'\n'), false
     FROM routines WHERE prokind IN ('f', 'p')
     UNION ALL
-    SELECT 4, rel::oid::bigint,
+    -- A domain takes no new constraint once an array or a composite column has it.
+    SELECT 5, c.oid::bigint,
+           format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', d.oid::regtype, conname, pg_get_constraintdef(c.oid)), false
+    FROM domains d JOIN pg_constraint c ON contypid = d.oid WHERE contype = 'c' AND convalidated
+    UNION ALL
+    SELECT 6, rel::oid::bigint,
            format('CREATE TABLE %s (%s)', rel, string_agg(concat_ws(' ', quote_ident(attname), target_type,
                CASE WHEN attgenerated <> '' THEN format('GENERATED ALWAYS AS (%s) STORED', expression) END,
                CASE WHEN attnotnull THEN 'NOT NULL' END), ', ' ORDER BY attnum)), true
     FROM columns GROUP BY rel
     UNION ALL
-    SELECT 5, rel::oid::bigint, format('SELECT create_hypertable(%L, %L, if_not_exists => true)', rel, column_name), true
+    SELECT 7, rel::oid::bigint, format('SELECT create_hypertable(%L, %L, if_not_exists => true)', rel, column_name), true
     FROM new_hypertables
     UNION ALL
-    SELECT 5, dimension_number,
+    SELECT 7, dimension_number,
            format(CASE dimension_number
                   WHEN 1 THEN 'SELECT create_hypertable(%L, %L, %s, create_default_indexes => false, if_not_exists => true)'
                   ELSE 'SELECT add_dimension(%L, %L, %s, if_not_exists => true)' END,
@@ -31,10 +48,10 @@ SELECT statement, is_required FROM (
            dimension_number = 1
     FROM dimensions JOIN hypertables USING (rel)
     UNION ALL
-    SELECT 6, 0, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
+    SELECT 8, 0, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
     FROM hypertables WHERE replication_factor > 1
     UNION ALL
-    SELECT 7, 0, format('ALTER TABLE %s SET (%s)', rel, concat_ws(', ', 'timescaledb.compress',
+    SELECT 9, 0, format('ALTER TABLE %s SET (%s)', rel, concat_ws(', ', 'timescaledb.compress',
                         'timescaledb.compress_segmentby = ' || quote_literal(segment_by),
                         'timescaledb.compress_orderby = ' || quote_literal(order_by))), false
     FROM hypertables h, LATERAL (

@@ -51,28 +51,53 @@ aggregates AS (
         materialization_hypertable_schema text, materialization_hypertable_name text)
     JOIN relations ON rel = to_regclass(format('%I.%I', view_schema, view_name))
 ),
--- Domains are followed down to their base types.
-column_types AS (
-    SELECT rel, attnum, atttypid AS type_id, atttypmod AS modifier
-    FROM tables JOIN pg_attribute ON attrelid = rel WHERE attnum > 0 AND NOT attisdropped
-    UNION ALL
-    SELECT rel, attnum, typbasetype, typtypmod FROM column_types JOIN pg_type ON oid = type_id WHERE typtype = 'd'
+own_types AS (
+    SELECT t.oid, typtype, typrelid FROM pg_type t LEFT JOIN pg_class c ON c.oid = typrelid
+    WHERE typnamespace IN (SELECT oid FROM schemas) AND t.oid NOT IN (TABLE of_extensions)
+      AND (typtype = 'd' OR relkind = 'c')
 ),
-columns AS (
-    SELECT rel, c.attnum, attname, attnotnull, attidentity, attgenerated, type_id,
+-- The types that the target has or gets. Its arrays have one dimension, and their elements keep all digits.
+kept_types AS (
+    SELECT oid, true AS has_arrays FROM pg_type
+    WHERE typtype = 'e' OR oid IN (SELECT oid FROM own_types WHERE typtype = 'c')
+       OR typnamespace = 'pg_catalog'::regnamespace AND typname IN (
+           'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'name',
+           'timestamptz', 'timestamp', 'date', 'time', 'timetz', 'interval', 'uuid', 'bytea', 'json', 'jsonb', 'inet',
+           'cidr', 'int4range', 'int8range', 'numrange', 'tsrange', 'tstzrange', 'daterange')
+    UNION ALL
+    SELECT t.oid, t.typtype = 'd' AND has_arrays AND (t.typtypmod < 0 OR base.typname IN ('varchar', 'bpchar')
+                                                      OR base.typname = 'numeric' AND (t.typtypmod - 4) >> 16 <= 38)
+    FROM kept_types k JOIN pg_type base USING (oid)
+    JOIN pg_type t ON t.oid = base.typarray AND has_arrays
+                   OR t.typbasetype = k.oid AND t.oid IN (SELECT oid FROM own_types)
+),
+-- Domains are followed down to their base types.
+attribute_types AS (
+    SELECT attrelid::regclass AS rel, attnum, atttypid AS type_id, atttypmod AS modifier FROM pg_attribute
+    WHERE attnum > 0 AND NOT attisdropped
+      AND attrelid IN (SELECT rel::oid FROM tables UNION ALL SELECT typrelid FROM own_types)
+    UNION ALL
+    SELECT rel, attnum, typbasetype, typtypmod FROM attribute_types JOIN pg_type ON oid = type_id WHERE typtype = 'd'
+),
+attributes AS (
+    SELECT rel, c.attnum, attname, attnotnull, attidentity, attgenerated, type_id, t.typelem AS element_id,
            pg_get_expr(adbin, adrelid) AS expression, format_type(atttypid, atttypmod) AS source_type,
-           CASE WHEN t.typname = 'json' THEN 'jsonb'
-                WHEN t.typname = 'numeric' AND (modifier - 4) >> 16 > 38 THEN 'numeric'
-                WHEN t.typtype = 'e' OR ltrim(t.typname, '_') IN (
-                    'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar',
-                    'timestamptz', 'timestamp', 'date', 'time', 'interval', 'uuid', 'bytea', 'jsonb')
-                THEN format_type(type_id, modifier)
+           CASE WHEN atttypmod >= 0 AND (t.typname IN ('_timestamptz', '_timestamp', '_time', '_timetz', '_interval')
+                                         OR t.typname = '_numeric' AND (atttypmod - 4) >> 16 > 38)
+                THEN format_type(type_id, NULL)
+                WHEN atttypid IN (SELECT oid FROM kept_types) THEN format_type(atttypid, atttypmod)
+                WHEN type_id IN (SELECT oid FROM kept_types) THEN format_type(type_id, modifier)
                 WHEN t.typcategory = 'A' AND t.typdelim = ',' THEN 'text[]'
                 ELSE 'text' END AS target_type
-    FROM column_types c
+    FROM attribute_types c
     JOIN pg_type t ON t.oid = type_id AND t.typtype <> 'd'
     JOIN pg_attribute a ON attrelid = rel AND a.attnum = c.attnum
     LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = c.attnum
+),
+columns AS (SELECT * FROM attributes WHERE rel IN (SELECT rel FROM tables)),
+domains AS (
+    SELECT oid, typbasetype, typtypmod, typnotnull, pg_get_expr(typdefaultbin, 0) AS expression
+    FROM pg_type WHERE typtype = 'd' AND oid IN (SELECT oid FROM kept_types)
 ),
 sequences AS (
     SELECT r.rel, c.rel AS owner, attname, attidentity, deptype IS NOT DISTINCT FROM 'i' AS is_identity, seqtypid,

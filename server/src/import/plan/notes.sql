@@ -1,6 +1,9 @@
 -- Differences between source and target that no statement shows.
 SELECT format('column %s.%I of type %s becomes %s', rel, attname, source_type, target_type)
-FROM columns WHERE source_type <> target_type
+FROM attributes WHERE source_type <> target_type
+UNION ALL
+SELECT format('constraint %I of domain %s is not valid, and is not copied', conname, d.oid::regtype)
+FROM domains d JOIN pg_constraint ON contypid = d.oid WHERE NOT convalidated
 UNION ALL
 SELECT format('the partitions of %s become one table', rel) FROM tables WHERE relkind = 'p'
 UNION ALL

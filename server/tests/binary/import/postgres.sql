@@ -1,7 +1,7 @@
 -- A database of plain PostgreSQL.
 CREATE SCHEMA "Plant's";
 CREATE TYPE mood AS ENUM ('sad', 'it''s fine');
-CREATE DOMAIN code AS varchar(8);
+CREATE DOMAIN code AS varchar(8) DEFAULT 'none' CHECK (VALUE <> '');
 CREATE TABLE "Plant's"."Devices" (
     id serial PRIMARY KEY, gone int, "the name" code NOT NULL UNIQUE, mood mood DEFAULT 'sad', address inet,
     labels json DEFAULT '{}', price numeric(10, 2) CHECK (price > 0),
@@ -19,6 +19,15 @@ INSERT INTO kinds VALUES
      'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '{1,NULL}', '{sad}', 9223372036854775807),
     (DEFAULT, 'NaN', -0.3, 0.100, '', '', '', false, '2024-02-29', '2024-01-01 01:02:03.456', '0', NULL, '{}', NULL, 5);
 INSERT INTO kinds DEFAULT VALUES;
+
+CREATE TYPE place AS (name code, spot point);
+CREATE TYPE level AS ENUM ('low');
+ALTER TYPE place ADD ATTRIBUTE level level;
+CREATE TABLE sites (
+    place place, stops place[], codes code[], net cidr, during tstzrange, opens timetz, who name, doc json,
+    wide numeric(50, 2), moments timestamp(0)[]);
+INSERT INTO sites VALUES (('a b', '(1,2)', 'low'), '{"(x,,)",NULL}', '{a,b}', '10.0/16', '[2024-01-01,)', '10:00+02', 'me',
+                          '{"b":1,  "a":2}', 1e40, '{2024-01-01}');
 
 CREATE TABLE readings (
     time timestamptz NOT NULL, device int REFERENCES "Plant's"."Devices" ON DELETE CASCADE, value float8, remark text,

@@ -126,7 +126,7 @@ fn scalars(sql_type: &SqlType, numbers: &[Option<i64>], places: u8) -> ArrayRef 
             let array = BinaryArray::from_iter_values(all().map(binary));
             Arc::new(BinaryArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }
-        SqlType::Text | SqlType::Jsonb | SqlType::Json => {
+        SqlType::Text | SqlType::Jsonb | SqlType::Json | SqlType::Record(_) => {
             let array = StringArray::from_iter_values(all().map(text));
             Arc::new(StringArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }

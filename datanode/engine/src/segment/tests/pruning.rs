@@ -39,7 +39,7 @@ fn value(array: &dyn Array, sql_type: &SqlType, row: usize) -> Option<Value> {
         }
         SqlType::Bytea | SqlType::Packed(_) => Value::Bytes(array.as_binary::<i32>().value(row).to_vec()),
         SqlType::Uuid => Value::Bytes(array.as_fixed_size_binary().value(row).to_vec()),
-        SqlType::Interval | SqlType::Jsonb | SqlType::Json | SqlType::Array(_) => return None,
+        SqlType::Interval | SqlType::Jsonb | SqlType::Json | SqlType::Array(_) | SqlType::Record(_) => return None,
     })
 }
 

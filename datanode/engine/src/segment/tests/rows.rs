@@ -183,7 +183,12 @@ fn scalars(sql_type: &SqlType, numbers: &[i64], nulls: Option<NullBuffer>) -> Ar
             let wide = |n: &i64| i128::from(*n) * if n.unsigned_abs() > 1 << 62 { 1_000_003 } else { 1 };
             primitive::<Decimal128Type>(sql_type, numbers.iter().map(wide).collect(), nulls)
         }
-        SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb | SqlType::Json => {
+        SqlType::Text
+        | SqlType::Varchar(_)
+        | SqlType::Char(_)
+        | SqlType::Jsonb
+        | SqlType::Json
+        | SqlType::Record(_) => {
             let texts: Vec<String> = numbers.iter().map(|n| text(*n)).collect();
             let array = StringArray::from_iter_values(texts);
             Arc::new(StringArray::new(array.offsets().clone(), array.values().clone(), nulls))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
@@ -14,6 +15,7 @@ use meridian_proto::sqlstate::{
     INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
 };
 use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
+use tokio::time::Instant;
 
 use super::actions::{NewAction, check_of};
 use super::backup_policy::{is_backup_policy, retention};
@@ -25,6 +27,9 @@ use crate::virtual_table::Row;
 
 /// Seconds after a failure until `add_job`'s jobs run again.
 const RETRY_S: i64 = 300;
+
+/// Longest wait for the newest catalog.
+const VIEW_WAIT: Duration = Duration::from_secs(15);
 
 impl StatementCatalog {
     /// All jobs by id, with the changes of the open transaction.
@@ -87,8 +92,14 @@ fn altered(job: &Job, alter: &AlterJob) -> Job {
 }
 
 impl Call {
-    fn job(&mut self, verb: &str) -> Result<Arc<Job>, SqlError> {
+    async fn job(&mut self, verb: &str) -> Result<Arc<Job>, SqlError> {
         let id = self.integer()?;
+        // An argument such as `add_job(...)` has made the job after the statement has taken its view.
+        if self.catalog.jobs().iter().all(|job| Some(i64::from(job.id.0)) != id.map(i64::from))
+            && let Ok(cluster) = self.catalog.maintenance.cluster()
+        {
+            self.catalog.view = cluster.confirmed_view(Instant::now() + VIEW_WAIT).await?;
+        }
         self.catalog.own_job(id, verb)
     }
 }
@@ -138,7 +149,7 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
 
 pub(super) async fn delete_job(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
-    let id = call.job("delete")?.id;
+    let id = call.job("delete").await?.id;
     call.catalog.change(Command::DropJob { id }).await?;
     Ok(nothing())
 }
@@ -146,7 +157,7 @@ pub(super) async fn delete_job(mut call: Call) -> Answer {
 /// Changes a job. Answers its new definition; NULL if there is no such job and `if_exists` is set.
 pub(super) async fn alter_job(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
-    let found = call.job("alter");
+    let found = call.job("alter").await;
     let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
     let (retry_period, is_scheduled, config) = (call.interval()?, call.flag()?, call.json()?);
     let (mut next_start, if_exists) = (call.any_time()?, call.flag()?.unwrap_or(false));

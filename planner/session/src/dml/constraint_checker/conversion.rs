@@ -1,5 +1,6 @@
-//! Converts values between the columns of a foreign key and those of its key. Their types are of one family, but may
-//! differ in range and precision. Arrow's cast alone would round a value, or make it NULL.
+//! Converts values between the columns of a foreign key and those of its key. Their types are of one family, or an
+//! integer and a numeric. They may differ in range and precision. Arrow's cast alone would round a value, or make it
+//! NULL.
 
 use std::sync::Arc;
 
@@ -15,18 +16,19 @@ pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> R
     if *values.data_type() == to.arrow() {
         return Ok(Arc::clone(values));
     }
-    if !matches!(to, SqlType::Numeric(_)) {
+    if ![from, to].iter().any(|of| matches!(of, SqlType::Numeric(_))) {
         let converted = cast(values, &to.arrow())?;
         return Ok(nullif(&converted, &distinct(&cast(&converted, values.data_type())?, values)?)?);
     }
     let (format, mut builder) = (Format::default(), ColumnBuilder::new(to, values.len()));
     let digits_max = match to {
         SqlType::Numeric(Some((_, scale))) => i64::from(*scale),
-        _ => i64::MAX,
+        SqlType::Numeric(None) => i64::MAX,
+        _ => 0,
     };
     for row in 0..values.len() {
         let text = to_text(from, values, row, &format).filter(|text| last_digit(text) <= digits_max);
-        if text.is_none_or(|text| builder.push_text(text.as_bytes(), &format).is_err()) {
+        if text.is_none_or(|text| builder.push_text(spelled_for(&text, to).as_bytes(), &format).is_err()) {
             builder.push_null();
         }
     }
@@ -42,12 +44,18 @@ pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -
     // Reading the digits checks the range.
     for row in 0..values.len() {
         match to_text(from, values, row, &format) {
-            Some(text) => builder.push_text(text.as_bytes(), &format)?,
+            Some(text) => builder.push_text(spelled_for(&text, to).as_bytes(), &format)?,
             None => builder.push_null(),
         }
     }
     // The shortest digits of a real are another double than the real itself.
     Ok(if values.data_type().is_floating() { cast(values, &to.arrow())? } else { builder.finish() })
+}
+
+/// A number without the zeros after its point, if it is to be read as an integer.
+fn spelled_for<'a>(text: &'a str, to: &SqlType) -> &'a str {
+    let is_integer = matches!(to, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
+    text.split_once('.').filter(|_| is_integer && last_digit(text) <= 0).map_or(text, |(whole, _)| whole)
 }
 
 /// The smallest scale that holds a number without rounding: 2 for 1.250, and -2 for 300.

@@ -17,6 +17,7 @@ use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::key_hashes;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
+use crate::ddl::constraints::check_one_spelling;
 use crate::dml::copy_condition::loose_columns;
 use crate::dml::rows::check_immutable;
 
@@ -46,7 +47,7 @@ impl UniqueKey {
         let positions: Vec<usize> = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect();
         let compiled = |text: &String| Part::of_expression(table, text, Clause::IndexExpression, planning);
         let parts = match key.parts.as_slice() {
-            [] => positions.iter().map(|position| Part::of_column(table, *position)).collect(),
+            [] => positions.iter().map(|position| Part::of_column(table, *position, planning)).collect(),
             texts => texts.iter().map(compiled).collect::<Result<_, _>>()?,
         };
         let condition =
@@ -96,11 +97,11 @@ impl UniqueKey {
 }
 
 impl Part {
-    fn of_column(table: &Table, position: usize) -> Self {
+    fn of_column(table: &Table, position: usize, planning: &Planning) -> Self {
         let column = &table.schema.columns[position];
         Self {
             text: quote_identifier(&column.name),
-            sql_type: column.sql_type.clone(),
+            sql_type: planning.type_of(column),
             value: Arc::new(Column::new(&column.name, position)),
         }
     }
@@ -109,6 +110,7 @@ impl Part {
         let (columns, _) = loose_columns(table)?;
         let value = planning.value(&parse_expression(text)?, &columns, Assignment::to(clause, &[]))?;
         check_immutable(&value.expr, "functions in index expression must be marked IMMUTABLE")?;
+        check_one_spelling(&value.column.sql_type)?;
         Ok(Self {
             text: text.to_owned(),
             sql_type: value.column.sql_type,

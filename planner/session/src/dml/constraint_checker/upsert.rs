@@ -241,7 +241,7 @@ fn arbiters(table: &Table, target: &ConflictTarget, planning: &Planning) -> Resu
         }
         ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()).or_else(|missing| {
             // A key is stored with its times as its own session has read them.
-            let to = Assignment::to(Clause::IndexExpression, &[]);
+            let to = Assignment::to(Clause::Argument, &[]);
             let fixed = |text: &String| planning.value_with_fixed_times(text, table, to).map_err(|_| missing.clone());
             let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
             inferred(table, &parts, condition.as_ref().map(fixed).transpose()?.as_deref())

@@ -107,7 +107,7 @@ impl Draft<'_> {
             let column = &self.maker.table.schema.columns[*position];
             let value = ident(&column.name);
             let value = match (column.base_modifier(), self.is_short(column)?) {
-                (Some(Modifier::Enum(_)), _) | (None, None) => continue,
+                (Some(Modifier::UserType(_)), _) | (None, None) => continue,
                 (Some(modifier), _) => round_time(value, modifier),
                 (None, Some(is_short)) => {
                     when(is_short, cast_text(value.clone(), &column.sql_type)).otherwise(value)?

@@ -1,0 +1,323 @@
+//! CREATE and ALTER of composite types, and the stored texts that follow a type to its new name.
+//!
+//! Tables hold the fields of a value by position. So a type that columns have can only gain attributes at its end.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::statement::CreateTable;
+use meridian_planner_syntax::statements::alter_table::TableAction;
+use meridian_planner_syntax::type_names::{with_field_renamed, with_type_renamed};
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
+use meridian_proto::key_hash::has_one_spelling;
+use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, TOO_MANY_COLUMNS, UNDEFINED_COLUMN};
+use tokio_util::sync::CancellationToken;
+
+use super::create_table::defined;
+use super::definitions::height;
+use super::domains::{casts_to, texts_of, used_by, views_casting};
+use crate::session::Session;
+
+/// Most fields of a value, with those of the composite types within it. Each statement resolves them all, and their
+/// number could double with each level.
+const FIELDS_MAX: usize = 1600;
+
+pub(crate) fn new_attributes(attributes: &CreateTable, catalog: &StatementCatalog) -> Result<Vec<Column>, SqlError> {
+    let attributes = defined(attributes, PUBLIC.to_owned(), catalog)?.0.schema.columns;
+    check_size(&attributes, catalog).map(|()| attributes)
+}
+
+impl Session {
+    pub(crate) async fn alter_attributes(
+        &mut self,
+        object: &Object,
+        actions: &[TableAction],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        for action in actions {
+            let catalog = self.describing_catalog(false).await?;
+            let now = catalog.objects().into_iter().find(|of| of.oid == object.oid).map(Arc::unwrap_or_clone);
+            Box::pin(self.alter_attribute(now.as_ref().unwrap_or(object), action, &catalog, cancel)).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_attribute(
+        &mut self,
+        object: &Object,
+        action: &TableAction,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mut attributes = object.parts().to_vec();
+        let (mut renamed, mut cascades) = (None, false);
+        match action {
+            TableAction::AddColumn(new) => {
+                check_free(object, &new.column.name)?;
+                let id = ColumnId(attributes.iter().map(|of| of.id.0).max().unwrap_or(0) + 1);
+                attributes.push(typed(Column { id, ..new.column.clone() }, new.user_type.as_ref(), object, catalog)?);
+                check_size(&attributes, catalog)?;
+                check_unbuilt(object, catalog)?;
+                // A key compares the texts, so the new field must have only one for each value.
+                if !attributes.last().is_some_and(|added| has_one_spelling(&catalog.type_of(added))) {
+                    check_unused(object, catalog, |table, column| is_compared(table, column.id))?;
+                }
+            }
+            TableAction::DropColumn { name, if_exists, cascade } => {
+                let place = match place_of(object, name) {
+                    Err(missing) => return self.skip_if(*if_exists, missing),
+                    Ok(place) => place,
+                };
+                check_unused(object, catalog, |_, _| true)?;
+                check_unbuilt(object, catalog)?;
+                let column = attributes.remove(place).id;
+                self.keep(Command::SetComment(Comment { object: object.oid, column, text: String::new() }))?;
+                cascades = *cascade;
+            }
+            TableAction::SetType(new) => {
+                let place = place_of(object, &new.column)?;
+                check_unused(object, catalog, |_, _| true)?;
+                let column =
+                    Column { sql_type: new.sql_type.clone(), modifier: new.modifier, ..attributes[place].clone() };
+                attributes[place] = typed(column, new.user_type.as_ref(), object, catalog)?;
+                check_size(&attributes, catalog)?;
+            }
+            TableAction::RenameColumn { from, to } => {
+                let place = place_of(object, from)?;
+                check_free(object, to)?;
+                attributes[place].name.clone_from(to);
+                renamed = Some((from.as_str(), to.as_str()));
+            }
+            _ => {}
+        }
+        self.keep_altered(Object { kind: ObjectKind::Composite(attributes), ..object.clone() })?;
+        self.follow_attributes(object, renamed, cascades, catalog, cancel).await
+    }
+
+    /// Checks that the views and tables that were valid in `before` still are, if need be with a field's new name.
+    async fn follow_attributes(
+        &mut self,
+        object: &Object,
+        renamed: Option<(&str, &str)>,
+        cascades: bool,
+        before: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let follow =
+            |text: &str| renamed.map_or_else(|| text.to_owned(), |(from, to)| with_field_renamed(text, from, to));
+        let bound = |of: Arc<Object>| match of.kind.clone() {
+            ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), of, view)),
+            _ => None,
+        };
+        let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
+        // A view can only be bound once the views below it have their new texts.
+        views.sort_by_key(|(height, ..)| *height);
+        for (_, of, mut view) in views {
+            let after = self.describing_catalog(false).await?;
+            if after.overlay.dropped_objects.contains(&of.oid) || self.bound_view(&view.query, &after).is_some() {
+                continue;
+            }
+            view.query = follow(&view.query);
+            match (self.bound_view(&view.query, &after), renamed) {
+                (Some(_), _) => self.keep_altered(Object { kind: ObjectKind::View(view), ..Object::clone(&of) })?,
+                (None, Some(_)) => return Err(named_by(object, &format!("view {}", of.name))),
+                (None, None) => {
+                    self.remove_views(vec![of], &format!("an attribute of type {}", object.name), cascades, cancel)
+                        .await?;
+                }
+            }
+        }
+        let after = self.describing_catalog(false).await?;
+        for stored in before.tables() {
+            if self.check_expressions(&stored, &after).is_err() && self.check_expressions(&stored, before).is_ok() {
+                let (mut table, _) = self.definition(stored.id).await?;
+                all_texts(&mut table).for_each(|text| *text = follow(text));
+                self.check_expressions(&table, &after)
+                    .map_err(|_| named_by(object, &format!("table {}", table.name)))?;
+                self.keep_table(table)?;
+            }
+        }
+        for mut domain in before
+            .objects()
+            .into_iter()
+            .filter(|of| of.parts().iter().any(|part| has(part, object, before)))
+            .map(Arc::unwrap_or_clone)
+        {
+            if renamed.is_some() && change_texts(&mut domain, &follow) {
+                self.keep_altered(domain)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the attributes that have a type, or refuses. The types among `dropped` go anyway.
+    pub(crate) async fn detach_attributes(
+        &mut self,
+        object: &Object,
+        dropped: &[Arc<Object>],
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        for other in self.describing_catalog(false).await?.objects() {
+            let ObjectKind::Composite(attributes) = &other.kind else { continue };
+            for attribute in attributes
+                .iter()
+                .filter(|of| of.user_type() == Some(object.oid) && dropped.iter().all(|of| of.oid != other.oid))
+            {
+                self.cascade_to(cascade, what, &format!("column {} of composite type {}", attribute.name, other.name))?;
+                let drop = TableAction::DropColumn { name: attribute.name.clone(), if_exists: true, cascade };
+                self.alter_attributes(&other, &[drop], cancel).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes all views, routines, domains and tables that name a type name it as `moved`.
+    pub(crate) async fn follow_type(
+        &mut self,
+        object: &Object,
+        moved: &Object,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let (from, to) = (qualified(&object.namespace, &object.name), qualified(&moved.namespace, &moved.name));
+        let is_it = |name: &Name| {
+            name.name == object.name
+                && match &name.schema {
+                    Some(schema) => *schema == object.namespace,
+                    None => catalog.object(name).map_or(object.namespace == PUBLIC, |of| of.oid == object.oid),
+                }
+        };
+        let follow = |text: &str| with_type_renamed(text, &is_it, &to);
+        for mut other in catalog.objects().into_iter().filter(|of| of.oid != object.oid).map(Arc::unwrap_or_clone) {
+            if change_texts(&mut other, &follow) {
+                self.keep_altered(other)?;
+            }
+        }
+        for stored in catalog.tables() {
+            if all_texts(&mut Table::clone(&stored)).any(|text| follow(text) != *text) {
+                let (mut table, _) = self.definition(stored.id).await?;
+                all_texts(&mut table).for_each(|text| *text = follow(text));
+                self.keep_table(table)?;
+            }
+        }
+        self.rename_type_in_routines(&from, &to)
+    }
+}
+
+/// Changes the SQL of a view or a domain. Returns whether that differs now.
+fn change_texts(object: &mut Object, change: &dyn Fn(&str) -> String) -> bool {
+    let texts: Vec<&mut String> = match &mut object.kind {
+        ObjectKind::View(view) => vec![&mut view.query],
+        ObjectKind::Domain(domain) => {
+            domain.checks.iter_mut().flat_map(constraint_texts).chain(&mut domain.value.default).collect()
+        }
+        _ => Vec::new(),
+    };
+    let differs = |text: &mut String| std::mem::replace(text, change(text)) != *text;
+    texts.into_iter().map(differs).filter(|differs| *differs).count() > 0
+}
+
+fn all_texts(table: &mut Table) -> impl Iterator<Item = &mut String> {
+    let defaults = table.schema.columns.iter_mut().filter_map(|column| column.default.as_mut());
+    let stored = table
+        .generated
+        .iter_mut()
+        .filter_map(|of| if let GeneratedKind::Stored(text) = &mut of.kind { Some(text) } else { None });
+    defaults.chain(stored).chain(table.constraints.iter_mut().flat_map(constraint_texts))
+}
+
+fn constraint_texts(constraint: &mut Constraint) -> Vec<&mut String> {
+    match &mut constraint.kind {
+        ConstraintKind::Check(text) => vec![text],
+        ConstraintKind::Key(key) => key.parts.iter_mut().chain(&mut key.condition).collect(),
+        ConstraintKind::Index(_) | ConstraintKind::Foreign(_) => Vec::new(),
+    }
+}
+
+/// An attribute of `object` with the user's type that it names.
+fn typed(
+    mut attribute: Column,
+    name: Option<&Name>,
+    object: &Object,
+    catalog: &StatementCatalog,
+) -> Result<Column, SqlError> {
+    name.into_iter().try_for_each(|name| catalog.resolve_type(&mut attribute, name))?;
+    if has(&attribute, object, catalog) {
+        let message = format!("composite type {} cannot be made a member of itself", object.name);
+        return Err(SqlError::new(INVALID_TABLE_DEFINITION, message));
+    }
+    Ok(attribute)
+}
+
+fn has(column: &Column, object: &Object, catalog: &StatementCatalog) -> bool {
+    catalog.types_within(column).iter().any(|of| of.oid == object.oid)
+}
+
+fn check_size(attributes: &[Column], catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let inner = attributes.iter().flat_map(|of| catalog.types_within(of)).map(|of| of.parts().len());
+    if attributes.len() + inner.sum::<usize>() <= FIELDS_MAX {
+        return Ok(());
+    }
+    Err(SqlError::new(TOO_MANY_COLUMNS, format!("a composite type can have at most {FIELDS_MAX} fields in all")))
+}
+
+/// Refuses a change if a column that passes the test has the type within its values.
+fn check_unused(
+    object: &Object,
+    catalog: &StatementCatalog,
+    matters: impl Fn(&Table, &Column) -> bool,
+) -> Result<(), SqlError> {
+    for table in catalog.tables() {
+        if let Some(column) = table.schema.columns.iter().find(|of| has(of, object, catalog) && matters(&table, of)) {
+            return Err(used_by(&object.name, &table, column));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses another number of attributes if a stored text builds a value of the type, field by field.
+fn check_unbuilt(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let has_default = |column: &Column| column.default.is_some() && has(column, object, catalog);
+    let mut types = catalog.objects();
+    types.retain(|of| of.oid == object.oid || of.parts().iter().any(|part| has(part, object, catalog)));
+    for of in &types {
+        let is_builder = |table: &Arc<Table>| {
+            table.schema.columns.iter().any(has_default) || texts_of(table).any(|text| casts_to(text, of, catalog))
+        };
+        let table = catalog.tables().into_iter().find(is_builder).map(|table| format!("table {}", table.name));
+        let view = || views_casting(of, catalog).first().map(|view| format!("view {}", view.name));
+        let domain = || of.parts().iter().any(has_default).then(|| format!("domain {}", of.name));
+        if let Some(user) = table.or_else(view).or_else(domain) {
+            return Err(named_by(object, &user));
+        }
+    }
+    Ok(())
+}
+
+fn named_by(object: &Object, user: &str) -> SqlError {
+    SqlError::unsupported(format!("cannot alter type \"{}\" because an expression of {user} uses it", object.name))
+        .with_hint("Drop the expression, and create it again afterwards.")
+}
+
+fn place_of(object: &Object, name: &str) -> Result<usize, SqlError> {
+    let message = || format!("column \"{name}\" of relation \"{}\" does not exist", object.name);
+    object.parts().iter().position(|of| of.name == name).ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, message()))
+}
+
+fn check_free(object: &Object, name: &str) -> Result<(), SqlError> {
+    let message = || format!("column \"{name}\" of relation \"{}\" already exists", object.name);
+    place_of(object, name).map_or(Ok(()), |_| Err(SqlError::new(DUPLICATE_COLUMN, message())))
+}
+
+fn is_compared(table: &Table, column: ColumnId) -> bool {
+    table.constraints.iter().any(|of| of.key().is_some() && of.columns.contains(&column))
+}

@@ -1,0 +1,68 @@
+//! Parses CREATE and ALTER TYPE for composite types. Their attributes are read as the columns of a table.
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+
+use super::alter_table::{TableAction, alter_table};
+use super::columns::create_table;
+use super::domains::within;
+use crate::spellings::keyword;
+use crate::statement::{NewObject, ObjectChange};
+use crate::tokens::Cursor;
+
+/// The list after `CREATE TYPE name AS`.
+pub(crate) fn attributes(cursor: &Cursor) -> Result<NewObject, SqlError> {
+    let ast::Statement::CreateTable(table) = within(cursor, "CREATE TABLE t", "")? else { return Err(cursor.error()) };
+    let is_list = table.query.is_none();
+    let table = create_table(&table)?;
+    let has_only_types =
+        table.constraints.is_empty() && table.generated.is_empty() && table.columns.iter().all(is_plain);
+    if is_list && has_only_types { Ok(NewObject::Composite(Box::new(table))) } else { Err(only_types()) }
+}
+
+/// ADD, DROP, ALTER and RENAME ATTRIBUTE.
+pub(crate) fn attribute_changes(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+    let mut tokens: Vec<TokenWithSpan> = Vec::new();
+    let mut begins_action = true;
+    while let Some(token) = cursor.rest().first() {
+        let is_drop = tokens
+            .iter()
+            .rev()
+            .take_while(|of| of.token != Token::Comma)
+            .last()
+            .is_some_and(|first| keyword(first) == Keyword::DROP);
+        let ends_action = cursor.rest().get(1).is_none_or(|next| next.token == Token::Comma);
+        // CASCADE of the other actions concerns only tables that are defined by a type.
+        if is_drop || !ends_action || !(cursor.is_word("cascade") || cursor.is_word("restrict")) {
+            tokens.push(token.clone());
+        }
+        if begins_action && cursor.is_word_at(1, "attribute") {
+            tokens.push(TokenWithSpan::new(Token::make_keyword("COLUMN"), cursor.rest()[1].span));
+            cursor.skip(1);
+        }
+        begins_action = token.token == Token::Comma;
+        cursor.skip(1);
+    }
+    let ast::Statement::AlterTable(alter) = within(&Cursor::new(cursor.text, &tokens), "ALTER TABLE t", "")? else {
+        return Err(only_types());
+    };
+    let actions = alter_table(alter)?.actions;
+    let is_allowed = |action: &TableAction| match action {
+        TableAction::AddColumn(new) => is_plain(&new.column) && new.constraints.is_empty() && new.generated.is_none(),
+        TableAction::SetType(new) => new.using.is_none(),
+        other => matches!(other, TableAction::DropColumn { .. } | TableAction::RenameColumn { .. }),
+    };
+    if actions.iter().all(is_allowed) { Ok(ObjectChange::Attributes(actions)) } else { Err(only_types()) }
+}
+
+fn is_plain(attribute: &Column) -> bool {
+    !attribute.not_null && attribute.default.is_none()
+}
+
+fn only_types() -> SqlError {
+    SqlError::new(SYNTAX_ERROR, "syntax error: an attribute of a type has only a name and a type")
+}
