@@ -9,9 +9,9 @@ use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use meridian_proto::sqlstate::{
-    DIVISION_BY_ZERO, FEATURE_NOT_SUPPORTED, INVALID_ARGUMENT_FOR_NTILE_FUNCTION, INVALID_DATETIME_FORMAT,
-    INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE,
-    OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, UNDEFINED_FUNCTION,
+    DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_NTILE_FUNCTION, INVALID_DATETIME_FORMAT, INVALID_PARAMETER_VALUE,
+    INVALID_REGULAR_EXPRESSION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, OUT_OF_MEMORY,
+    PROGRAM_LIMIT_EXCEEDED, UNDEFINED_FUNCTION,
 };
 
 /// An error that a user can cause: a mistake, or an exceeded limit.
@@ -156,9 +156,6 @@ const PATTERNS: &[(&str, &str)] = &[
     ("exceeds size limit", "regular expression is too complex"),
 ];
 
-/// Features of PostgreSQL's patterns that the `regex` crate does not support.
-const PATTERNS_REFUSED: [&str; 2] = ["backreferences are not supported", "look-around"];
-
 /// The failure for an error of the `regex` crate. `None` if the message is about something else.
 #[must_use]
 pub fn of_pattern(message: &str) -> Option<Failure> {
@@ -166,10 +163,6 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
     let is_pattern = ["regex parse error", "regular expression did not compile", "compiled regex exceeds"];
     if !is_pattern.iter().any(|words| lower.contains(words)) {
         return None;
-    }
-    if PATTERNS_REFUSED.iter().any(|words| message.contains(words)) {
-        let message = "this form of regular expression is not supported: it looks around or refers back";
-        return Some(failure(FEATURE_NOT_SUPPORTED, message));
     }
     let known = PATTERNS.iter().find(|(words, _)| message.contains(words));
     let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
@@ -353,7 +346,5 @@ mod tests {
         check("*", "2201B", "invalid regular expression: quantifier operand invalid");
         check("[b-a]", "2201B", "invalid regular expression: invalid character range");
         check("a{2,1}", "2201B", "invalid regular expression: invalid repetition count(s)");
-        let refused = "this form of regular expression is not supported: it looks around or refers back";
-        check("(?=a)", "0A000", refused);
     }
 }

@@ -23,6 +23,7 @@ pub mod toolkit;
 pub use aggregate::moving::over_moving_frame;
 pub use array::bounded;
 pub use number::{arithmetic, numerics};
+pub use text::expressions::crate_pattern;
 pub use text::quoting::quote_identifier;
 pub use text::texts;
 pub use time::bucket::{add_interval, add_interval_in};

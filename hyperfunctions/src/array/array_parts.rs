@@ -20,6 +20,7 @@ use datafusion::logical_expr::{
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
 
+use crate::array::arrays::shapes;
 use crate::failures::{no_such_function, refusal};
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::properties::Properties;
@@ -301,15 +302,17 @@ fn trimmed(lists: &ListArray, counts: &ArrayRef) -> Result<ArrayRef> {
     })
 }
 
-/// The numbers of all elements. An array has no second dimension, so that gives none.
+/// The subscripts of a dimension, or else of the first.
 fn places(lists: &ListArray, dimensions: Option<&ArrayRef>) -> Result<ArrayRef> {
     let dimensions = dimensions.map(|dimensions| dimensions.as_primitive::<Int64Type>());
     let mut places = ListBuilder::new(Int32Builder::new());
-    for row in 0..lists.len() {
-        if dimensions.is_none_or(|dimensions| dimensions.is_valid(row) && dimensions.value(row) == 1) {
-            let count = elements_of(lists, row).len() as i32;
-            (1..=count).for_each(|place| places.values().append_value(place));
-        }
+    for (row, shape) in shapes(&(Arc::new(lists.clone()) as ArrayRef)).enumerate() {
+        let length = |dimension: i64| shape?.get(usize::try_from(dimension).ok()?.checked_sub(1)?).copied();
+        let count = match dimensions {
+            None => elements_of(lists, row).len() as i32,
+            Some(dimensions) => dimensions.is_valid(row).then(|| dimensions.value(row)).and_then(length).unwrap_or(0),
+        };
+        (1..=count).for_each(|place| places.values().append_value(place));
         places.append(lists.is_valid(row));
     }
     Ok(Arc::new(places.finish()))
@@ -337,6 +340,7 @@ fn positions_of_first(lists: &ListArray, values: &ArrayRef, starts: Option<&Arra
     let starts = starts.map(|starts| starts.as_primitive::<Int32Type>());
     let one = |row: usize| -> Result<Option<i32>> {
         let skipped = match starts {
+            _ if lists.is_null(row) => return Ok(None),
             Some(starts) if starts.is_null(row) => {
                 return Err(refusal(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
             }

@@ -1,9 +1,9 @@
 //! `array_length`, `array_upper`, `array_lower` and `cardinality` with PostgreSQL's result type, integer, and with NULL
-//! for the length of an empty array. Also `array_dims`.
+//! for the length of an empty array. Also `array_dims` and `array_ndims`.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int32Array, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListArray, StringArray};
 use arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
@@ -38,14 +38,23 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     static DIMENSIONS: &[Form] = &[Form::new(&[Type::Array], Type::Text, dimensions)];
     let mut functions: Vec<_> =
         [Kind::Length, Kind::Upper, Kind::Lower, Kind::Cardinality].into_iter().map(function).collect();
-    functions.extend(of_forms(&[("array_dims", DIMENSIONS)]));
+    static COUNT: &[Form] = &[Form::new(&[Type::Array], Type::Integer, dimension_counts).total()];
+    functions.extend(of_forms(&[("array_dims", DIMENSIONS), ("array_ndims", COUNT)]));
     functions
 }
 
 /// The dimensions as text, such as `[1:3]`.
 fn dimensions(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let one = |length: Option<i32>| length.filter(|length| *length > 0).map(|length| format!("[1:{length}]"));
-    Ok(Arc::new(lengths(&columns[0]).map(one).collect::<StringArray>()))
+    let one = |shape: Option<Vec<i32>>| {
+        let bounds = shape.filter(|shape| !shape.is_empty())?.into_iter().map(|length| format!("[1:{length}]"));
+        Some(bounds.collect::<String>())
+    };
+    Ok(Arc::new(shapes(&columns[0]).map(one).collect::<StringArray>()))
+}
+
+fn dimension_counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let one = |shape: Option<Vec<i32>>| i32::try_from(shape?.len()).ok().filter(|count| *count > 0);
+    Ok(Arc::new(shapes(&columns[0]).map(one).collect::<Int32Array>()))
 }
 
 impl Properties for ArrayFunction {
@@ -89,18 +98,18 @@ impl ScalarUDFImpl for ArrayFunction {
         let lengths = match (self.kind, args.args.as_slice()) {
             (Kind::Cardinality, [array]) => {
                 let arrays = column_of(array, rows)?;
-                lengths(&arrays).collect::<Int32Array>()
+                let count = |shape: Vec<i32>| shape.into_iter().reduce(i32::saturating_mul).unwrap_or(0);
+                shapes(&arrays).map(|shape| shape.map(count)).collect::<Int32Array>()
             }
             (_, [array, dimension]) => {
                 let (arrays, dimensions) = (column_of(array, rows)?, dimension.to_array(rows)?);
                 let dimensions = dimensions.as_primitive::<Int64Type>().iter();
-                // Arrays have one dimension; an empty array has none.
                 let is_lower = self.kind == Kind::Lower;
-                let first = |(length, dimension): (Option<i32>, Option<i64>)| {
-                    let length = length.filter(|length| dimension == Some(1) && *length > 0);
-                    length.map(|length| if is_lower { 1 } else { length })
+                let length = |(shape, dimension): (Option<Vec<i32>>, Option<i64>)| {
+                    let length = *shape?.get(usize::try_from(dimension?).ok()?.checked_sub(1)?)?;
+                    Some(if is_lower { 1 } else { length })
                 };
-                lengths(&arrays).zip(dimensions).map(first).collect()
+                shapes(&arrays).zip(dimensions).map(length).collect()
             }
             _ => return internal_err!("{} with {} arguments", self.name(), args.args.len()),
         };
@@ -112,21 +121,29 @@ impl ScalarUDFImpl for ArrayFunction {
     }
 }
 
-fn lengths(arrays: &ArrayRef) -> impl Iterator<Item = Option<i32>> {
+/// The length of each dimension of each array. An empty array has no dimension.
+pub(super) fn shapes(arrays: &ArrayRef) -> impl Iterator<Item = Option<Vec<i32>>> {
+    let shape = |mut list: &ListArray, mut row: usize| {
+        let mut shape = Vec::new();
+        while list.is_valid(row) && list.value_length(row) > 0 {
+            shape.push(list.value_length(row));
+            let Some(inner) = list.values().as_list_opt::<i32>() else { return shape };
+            (list, row) = (inner, list.value_offsets()[row] as usize);
+        }
+        Vec::new()
+    };
     let list = arrays.as_list::<i32>();
-    (0..list.len()).map(move |row| list.is_valid(row).then(|| list.value_length(row)))
+    (0..list.len()).map(move |row| list.is_valid(row).then(|| shape(list, row)))
 }
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::ListArray;
-
     use super::*;
 
     #[test]
     fn lengths_are_told_of_what_is_there() {
         let values = vec![Some(vec![Some(1), None]), Some(vec![]), None];
         let arrays: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(values));
-        assert_eq!(lengths(&arrays).collect::<Vec<_>>(), [Some(2), Some(0), None]);
+        assert_eq!(shapes(&arrays).collect::<Vec<_>>(), [Some(vec![2]), Some(vec![]), None]);
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! Modules in order; each uses only those above it.
 
-pub(crate) mod array_parts;
 pub(crate) mod arrays;
+pub(crate) mod array_parts;
 pub mod bounded;
+mod filling;
 
 use std::sync::Arc;
 
 use datafusion::logical_expr::ScalarUDF;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    [array_parts::functions(), arrays::functions(), bounded::functions()].concat()
+    [array_parts::functions(), arrays::functions(), bounded::functions(), filling::functions()].concat()
 }

@@ -138,7 +138,7 @@ impl Reader<'_> {
             }
             return sign.is_some();
         }
-        if !is_read && !template.has_plus && !template.has_minus {
+        if !is_read && (template.has_plus || template.has_minus) {
             self.sign = self.next().filter(|next| matches!(next, '-' | '+'));
         }
         false

@@ -13,6 +13,7 @@ use super::time_writing::{DAYS, JULIAN_EPOCH, MONTHS, ROMAN_MONTHS, SHORT_LETTER
 use crate::failures::refusal;
 use crate::time::bucket::out_of_range;
 
+const DAYS_TO_2000: i64 = 10_957;
 /// Greatest difference between a time zone and UTC, in hours.
 const ZONE_HOURS_MAX: i64 = 15;
 /// First and last day of a date: 4714-11-24 BC and 5874897-12-31.
@@ -28,6 +29,8 @@ struct Parts {
     second_of_day: i64,
     millisecond: i64,
     microsecond: i64,
+    /// The digits of `FF1` to `FF6`, to which the fraction is rounded.
+    fraction_digits: Option<u8>,
     /// 1 is Sunday.
     weekday: i64,
     day: i64,
@@ -282,6 +285,9 @@ impl Reader<'_> {
             Part::Microsecond | Part::Fraction(_) => {
                 set(&mut parts.microsecond, value, field)?;
                 parts.microsecond *= missing_power(6, length);
+                if let Part::Fraction(digits) = field.part {
+                    parts.fraction_digits = Some(digits);
+                }
                 return Ok(());
             }
             Part::Month => &mut parts.month,
@@ -453,7 +459,10 @@ impl Parts {
         // The length of February depends on the year. Without a year, every month may have 31 days.
         let has_year = self.full_year().is_some() || self.julian != 0;
         let (days, us) = date.days(has_year).zip(us).ok_or_else(overflow)?;
-        Ok(Moment { days, us, offset_seconds })
+        let unit = missing_power(6, self.fraction_digits.map_or(6, usize::from));
+        // Halves are rounded away from the start of 2000, where PostgreSQL's times have their zero.
+        let half = if days < DAYS_TO_2000 { (unit - 1) / 2 } else { unit / 2 };
+        Ok(Moment { days, us: (us + half) / unit * unit, offset_seconds })
     }
 
     /// The time of day; `None` if a part is out of range.

@@ -13,6 +13,8 @@ mod order;
 mod contain;
 mod edit;
 mod path;
+mod assign;
+mod paths;
 
 mod build;
 mod get;
@@ -36,6 +38,8 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         contain::functions(),
         edit::functions(),
         path::functions(),
+        assign::functions(),
+        paths::functions(),
         build::functions(),
         get::functions(),
         pretty::functions(),

@@ -1,8 +1,8 @@
-//! Changes a jsonb at a path: `jsonb_set`, `jsonb_insert`, `#-`.
+//! Changes a jsonb at a path: `jsonb_set`, `jsonb_set_lax`, `jsonb_insert`, `#-`.
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray};
+use arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION, NULL_VALUE_NOT_ALLOWED};
@@ -14,13 +14,14 @@ use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms, texts_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Jsonb, Texts};
+    use Kind::{Bool, Jsonb, Text, Texts};
+    static SET_LAX: &[Form] = &[Form::new(&[Jsonb, Texts, Jsonb, Bool, Text], Jsonb, set_lax)];
     static SET: &[Form] =
         &[Form::new(&[Jsonb, Texts, Jsonb], Jsonb, set), Form::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, set)];
     static INSERT: &[Form] =
         &[Form::new(&[Jsonb, Texts, Jsonb], Jsonb, insert), Form::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, insert)];
     static DELETE: &[Form] = &[Form::new(&[Jsonb, Texts], Jsonb, delete)];
-    of_forms(&[("jsonb_set", SET), ("jsonb_insert", INSERT), ("jsonb_delete_path", DELETE)])
+    of_forms(&[("jsonb_set", SET), ("jsonb_set_lax", SET_LAX), ("jsonb_insert", INSERT), ("jsonb_delete_path", DELETE)])
 }
 
 #[derive(Clone, Debug)]
@@ -45,6 +46,28 @@ fn set(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
+/// The last argument says what a NULL as the new value means.
+fn set_lax(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (values, flags, treatments) = (texts_of(&columns[2]), columns[3].as_boolean(), texts_of(&columns[4]));
+    let strict = [0, 1, 3].map(|at| Arc::clone(&columns[at]));
+    let paths = columns[1].as_list::<i32>();
+    edited(&strict, |value, row| {
+        let set = |new| Change::Set { new, creates: flags.value(row) };
+        let change = match treatments.is_valid(row).then(|| treatments.value(row)) {
+            Some(_) if values.is_valid(row) => set(parse(values.value(row))?),
+            Some("use_json_null") => set(Json::Null),
+            Some("delete_key") => Change::Delete,
+            Some("return_target") => return Ok(Some(value)),
+            Some("raise_exception") => return Err(refusal(NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")),
+            _ => {
+                let treatments = "\"delete_key\", \"return_target\", \"use_json_null\", or \"raise_exception\"";
+                return Err(refusal(INVALID_PARAMETER_VALUE, format!("null_value_treatment must be {treatments}")));
+            }
+        };
+        change_whole(value, &paths.value(row), change).map(Some)
+    })
+}
+
 fn insert(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let values = texts_of(&columns[2]);
     let flags = columns.get(3).map(|flags| flags.as_boolean());
@@ -59,16 +82,18 @@ fn delete(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn changed<'a>(columns: &'a [ArrayRef], change: impl Fn(usize) -> Result<Change<'a>>) -> Result<ArrayRef> {
     let paths = columns[1].as_list::<i32>();
-    edited(columns, |value, row| {
-        let change = change(row)?;
-        if value.is_scalar() {
-            let verb = if matches!(change, Change::Delete) { "delete" } else { "set" };
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
-        }
-        let steps = paths.value(row);
-        let steps: Vec<Option<&str>> = texts_of(&steps).iter().collect();
-        if steps.is_empty() { Ok(Some(value)) } else { change_at(value, &steps, 1, change).map(Some) }
-    })
+    edited(columns, |value, row| change_whole(value, &paths.value(row), change(row)?).map(Some))
+}
+
+fn change_whole<'a>(value: Json<'a>, steps: &ArrayRef, change: Change<'a>) -> Result<Json<'a>> {
+    let is_deletion = matches!(change, Change::Delete);
+    if value.is_scalar() {
+        let verb = if is_deletion { "delete" } else { "set" };
+        return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
+    }
+    let steps: Vec<Option<&str>> = texts_of(steps).iter().collect();
+    let has_nothing = is_deletion && matches!(&value, Json::Array(elements) if elements.is_empty());
+    if steps.is_empty() || has_nothing { Ok(value) } else { change_at(value, &steps, 1, change) }
 }
 
 /// Applies a change below `value`. `position`: number of the first step within the whole path, for errors.

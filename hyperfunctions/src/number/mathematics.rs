@@ -77,13 +77,14 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("cot", of_one!(|angle| finite(angle).map(|angle| angle.tan().recip()))),
         ("asin", of_one!(|value| within_one(value).map(f64::asin))),
         ("acos", of_one!(|value| within_one(value).map(f64::acos))),
-        ("acosh", of_one!(|value| if value < 1.0 { Err(OUT_OF_RANGE) } else { Ok(value.acosh()) })),
+        ("acosh", of_one!(|value| if value < 1.0 { Err(OUT_OF_RANGE) } else { Ok(area(value, f64::acosh)) })),
+        ("asinh", of_one!(|value| Ok(area(value, f64::asinh)))),
         ("atanh", of_one!(|value| within_one(value).map(f64::atanh))),
         ("degrees", of_one!(|angle| scaled(angle, angle.to_degrees()))),
         ("sind", of_one!(|angle| finite(angle).map(sine_of_degrees))),
         ("cosd", of_one!(|angle| finite(angle).map(|angle| sine_of_degrees(90.0 - angle.abs() % 360.0)))),
         ("tand", of_one!(|angle| finite(angle).map(tangent_of_degrees))),
-        ("cotd", of_one!(|angle| finite(angle).map(|angle| tangent_of_degrees(90.0 - angle % 180.0)))),
+        ("cotd", of_one!(|angle| finite(angle).map(cotangent_of_degrees))),
         ("asind", of_one!(|value| within_one(value).map(|value| exact_degrees(value.asin())))),
         ("acosd", of_one!(|value| within_one(value).map(|value| exact_degrees(value.acos())))),
         ("atand", of_one!(|value| Ok(exact_degrees(value.atan())))),
@@ -202,14 +203,26 @@ fn sine_of_degrees(angle: f64) -> f64 {
 }
 
 fn tangent_of_degrees(angle: f64) -> f64 {
-    sine_of_degrees(angle) / sine_of_degrees(90.0 - angle.abs() % 360.0)
+    // Adding zero turns minus zero into zero.
+    sine_of_degrees(angle) / sine_of_degrees(90.0 - angle.abs() % 360.0) + 0.0
+}
+
+/// At a pole the sign is that of the cosine, or the opposite for a negative angle.
+fn cotangent_of_degrees(angle: f64) -> f64 {
+    let cotangent = sine_of_degrees(90.0 - angle.abs() % 360.0) / sine_of_degrees(angle.abs());
+    (if angle < 0.0 { -cotangent } else { cotangent }) + 0.0
+}
+
+/// The standard library's `asinh` and `acosh` overflow for large numbers, where both are the logarithm of the double.
+fn area(value: f64, function: fn(f64) -> f64) -> f64 {
+    if value.abs() > 1e150 { (value.abs().ln() + std::f64::consts::LN_2).copysign(value) } else { function(value) }
 }
 
 /// An angle in degrees. A result that is almost a whole number is rounded, since the conversion from radians adds an
 /// error in the last digits.
 fn exact_degrees(radians: f64) -> f64 {
     let degrees = radians.to_degrees();
-    if (degrees - degrees.round()).abs() < 1e-13 { degrees.round() } else { degrees }
+    if degrees.abs() > 0.5 && (degrees - degrees.round()).abs() < 1e-13 { degrees.round() } else { degrees }
 }
 
 /// An angle after a conversion of units. Refuses an overflow or underflow.

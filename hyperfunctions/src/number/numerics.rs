@@ -39,8 +39,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("numeric_absolute", ABSOLUTE),
         ("numeric_add", of_two!(Numeric::plus)),
         ("numeric_divide", of_two!(Numeric::divided_by)),
+        ("numeric_gcd", of_two!(common_divisor)),
         ("numeric_key", KEY),
         ("numeric_keys", KEYS),
+        ("numeric_lcm", of_two!(common_multiple)),
         ("numeric_modulo", of_two!(Numeric::modulo)),
         ("numeric_multiply", of_two!(Numeric::times)),
         ("numeric_negate", NEGATE),
@@ -191,6 +193,23 @@ pub(crate) fn pairs(
         }
         operation(&a.value(row)?, &b.value(row)?).map(Some).map_err(refused)
     }))
+}
+
+/// Euclid's algorithm. The result has the larger scale of the two numbers.
+fn common_divisor(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, Fault> {
+    let (Numeric::Finite(one), Numeric::Finite(other)) = (left, right) else { return Ok(Numeric::NaN) };
+    let (mut divisor, mut rest) = (left.clone(), right.clone());
+    while rest.sign() != 0 {
+        (rest, divisor) = (divisor.modulo(&rest)?, rest);
+    }
+    meridian_proto::numeric::round(&absolute(divisor), one.scale.max(other.scale).into())
+}
+
+fn common_multiple(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, Fault> {
+    let divisor = common_divisor(left, right)?;
+    let Numeric::Finite(Decimal { scale, .. }) = divisor else { return Ok(divisor) };
+    let multiple = if divisor.sign() == 0 { divisor } else { left.whole_quotient(&divisor)?.times(right)? };
+    meridian_proto::numeric::round(&absolute(multiple), scale.into())
 }
 
 fn absolute(value: Numeric) -> Numeric {

@@ -7,11 +7,10 @@ use arrow::array::{Array, ArrayRef, Int32Array, ListBuilder, StringArray, String
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
-use regex::Captures;
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::text::patterns::{Compiled, flags_of, integer, matches_from, no_global, rows, start_of};
+use crate::text::patterns::{Compiled, flags_of, integer, no_global, rows, start_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Integer, Matches, Text, Texts};
@@ -61,10 +60,10 @@ fn first_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
         }
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
         no_global(pattern, "regexp_match")?;
-        match pattern.regex.captures(texts.value(row)) {
+        match pattern.regex.nth(texts.value(row), 0, 0)? {
             None => arrays.append_null(),
             Some(captures) => {
-                groups(&captures).for_each(|group| arrays.values().append_option(group));
+                captures.groups().for_each(|group| arrays.values().append_option(group));
                 arrays.append(true);
             }
         }
@@ -83,20 +82,14 @@ fn all_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
         if is_valid {
             let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
             let count = if pattern.is_global { usize::MAX } else { 1 };
-            for captures in pattern.regex.captures_iter(texts.value(row)).take(count) {
-                groups(&captures).for_each(|group| rows.values().values().append_option(group));
+            for captures in pattern.regex.matches(texts.value(row), 0).take(count) {
+                captures?.groups().for_each(|group| rows.values().values().append_option(group));
                 rows.values().append(true);
             }
         }
         rows.append(is_valid);
     }
     Ok(Arc::new(rows.finish()))
-}
-
-/// The texts that the groups matched; the whole match if the pattern has no groups.
-fn groups<'a>(captures: &'a Captures) -> impl Iterator<Item = Option<&'a str>> {
-    let whole = usize::from(captures.len() > 1);
-    captures.iter().skip(whole).map(|group| group.map(|group| group.as_str()))
 }
 
 fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -106,7 +99,7 @@ fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 3, row))?;
         no_global(pattern, "regexp_count")?;
         let start = start_of(texts.value(row), integer(columns, 2, row, 1))?;
-        Ok(Some(matches_from(&pattern.regex, texts.value(row), start).count() as i32))
+        pattern.regex.matches(texts.value(row), start).try_fold(0, |count, found| found.map(|_| count + 1)).map(Some)
     });
     Ok(Arc::new(Int32Array::from(found?)))
 }
@@ -125,8 +118,8 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
         };
         let group = usize::try_from(integer(columns, 5, row, 0))
             .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
-        let found = matches_from(&pattern.regex, text, start).nth(skipped);
-        Ok(found.and_then(|captures| captures.get(group).map(|found| found.as_str().to_owned())))
+        let found = pattern.regex.nth(text, start, skipped)?;
+        Ok(found.and_then(|captures| captures.text(group).map(str::to_owned)))
     });
     Ok(Arc::new(StringArray::from(found?)))
 }
@@ -156,9 +149,9 @@ fn places(columns: &[ArrayRef]) -> Result<ArrayRef> {
         };
         let group = usize::try_from(integer(columns, 6, row, 0))
             .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
-        let found = matches_from(&pattern.regex, text, start).nth(skipped);
-        let found = found.and_then(|captures| captures.get(group));
-        let byte = found.map(|found| if is_end { found.end() } else { found.start() });
+        let found = pattern.regex.nth(text, start, skipped)?;
+        let found = found.and_then(|captures| captures.span(group));
+        let byte = found.map(|found| if is_end { found.end } else { found.start });
         Ok(Some(byte.map_or(0, |byte| text[..byte].chars().count() as i32 + 1)))
     });
     Ok(Arc::new(Int32Array::from(found?)))
@@ -169,8 +162,8 @@ fn substrings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
     let mut compiled = Compiled::default();
     let found = rows(columns, |row| {
-        let captures = compiled.get(patterns.value(row), "")?.regex.captures(texts.value(row));
-        Ok(captures.and_then(|captures| groups(&captures).next().flatten().map(str::to_owned)))
+        let captures = compiled.get(patterns.value(row), "")?.regex.nth(texts.value(row), 0, 0)?;
+        Ok(captures.and_then(|captures| captures.groups().next().flatten().map(str::to_owned)))
     });
     Ok(Arc::new(StringArray::from(found?)))
 }

@@ -4,7 +4,9 @@
 
 pub(crate) mod byte_parts;
 pub(crate) mod bytes;
+mod escapes;
 mod hashes;
+pub(crate) mod expressions;
 pub(crate) mod patterns;
 pub(crate) mod matches;
 pub(crate) mod quoting;
@@ -22,6 +24,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         byte_parts::functions(),
         bytes::functions(),
+        escapes::functions(),
         hashes::functions(),
         patterns::functions(),
         matches::functions(),

@@ -1,8 +1,5 @@
-//! Regular expressions with PostgreSQL's flags and escapes, and `regexp_like`, `regexp_replace`,
-//! `regexp_split_to_array` (<https://www.postgresql.org/docs/15/functions-matching.html>).
-//!
-//! The `regex` crate does the matching. Among several alternatives it takes the first that matches, where PostgreSQL
-//! takes the longest. Patterns with look-around or back-references are refused.
+//! The flags of regular expressions, and `regexp_like`, `regexp_replace` and `regexp_split_to_array`
+//! (<https://www.postgresql.org/docs/15/functions-matching.html>).
 
 use std::sync::Arc;
 
@@ -11,14 +8,11 @@ use arrow::datatypes::Int32Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION};
-use regex::{Captures, Regex, RegexBuilder};
 
-use crate::failures::{pattern_refusal, refusal};
+use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 use crate::string_budget::Texts;
-
-/// Largest size of a compiled pattern.
-const PATTERN_BYTES_MAX: usize = 10 << 20;
+use crate::text::expressions::{Captures, Options, Regex};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Bool, Integer, Text, Texts};
@@ -61,120 +55,11 @@ impl Compiled {
 }
 
 fn compile(pattern: &str, flags: &str) -> Result<Pattern> {
-    let mut is_global = false;
-    let mut is_literal = false;
-    let mut builder_flags = (false, true, false, false);
-    for flag in flags.chars() {
-        let (insensitive, dot, lines, extended) = &mut builder_flags;
-        match flag {
-            'g' => is_global = true,
-            'i' => *insensitive = true,
-            'c' => *insensitive = false,
-            'n' | 'm' => (*dot, *lines) = (false, true),
-            'p' => (*dot, *lines) = (false, false),
-            'w' => (*dot, *lines) = (true, true),
-            's' => (*dot, *lines) = (true, false),
-            'x' => *extended = true,
-            't' => *extended = false,
-            'q' => is_literal = true,
-            'b' | 'e' => {}
-            other => {
-                return Err(refusal(
-                    INVALID_PARAMETER_VALUE,
-                    format!("invalid regular expression option: \"{other}\""),
-                ));
-            }
-        }
+    let mut options = Options::default();
+    if let Some(other) = flags.chars().find(|flag| *flag != 'g' && !options.set(*flag)) {
+        return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
     }
-    let (insensitive, dot, lines, extended) = builder_flags;
-    let translated = if is_literal { regex::escape(pattern) } else { translate(pattern) };
-    let regex = RegexBuilder::new(&translated)
-        .case_insensitive(insensitive)
-        .dot_matches_new_line(dot)
-        .multi_line(lines)
-        .ignore_whitespace(extended)
-        .size_limit(PATTERN_BYTES_MAX)
-        .build();
-    let regex = regex.map_err(|error| pattern_refusal(&error))?;
-    Ok(Pattern { regex, is_global })
-}
-
-/// Translates PostgreSQL's escapes for the `regex` crate, such as word boundaries and the end of the text. In brackets,
-/// it escapes characters that are special only to the crate.
-fn translate(pattern: &str) -> String {
-    let mut out = String::with_capacity(pattern.len());
-    let mut rest = pattern;
-    while let Some(character) = rest.chars().next() {
-        rest = &rest[character.len_utf8()..];
-        match character {
-            '\\' => {
-                let escaped = rest.chars().next();
-                rest = &rest[escaped.map_or(0, char::len_utf8)..];
-                push_escape(&mut out, escaped);
-            }
-            '[' => {
-                out.push('[');
-                rest = translate_brackets(rest, &mut out);
-            }
-            other => out.push(other),
-        }
-    }
-    out
-}
-
-fn push_escape(out: &mut String, escaped: Option<char>) {
-    match escaped {
-        Some('m') => out.push_str("\\b{start}"),
-        Some('M') => out.push_str("\\b{end}"),
-        Some('y') => out.push_str("\\b"),
-        Some('Y') => out.push_str("\\B"),
-        Some('Z') => out.push_str("\\z"),
-        Some(escaped) => out.extend(['\\', escaped]),
-        None => out.push('\\'),
-    }
-}
-
-/// Translates the content of brackets up to the closing one, and returns the rest after it. If the brackets are not
-/// closed, everything is copied.
-fn translate_brackets<'a>(pattern: &'a str, out: &mut String) -> &'a str {
-    let mut rest = pattern;
-    if let Some(behind) = rest.strip_prefix('^') {
-        out.push('^');
-        rest = behind;
-    }
-    // A closing bracket right at the beginning is an ordinary character.
-    if let Some(behind) = rest.strip_prefix(']') {
-        out.push_str("\\]");
-        rest = behind;
-    }
-    while let Some(character) = rest.chars().next() {
-        let behind = &rest[character.len_utf8()..];
-        match character {
-            ']' => {
-                out.push(']');
-                return behind;
-            }
-            '[' => match behind.strip_prefix(':').and_then(|class| class.split_once(":]")) {
-                Some((class, behind)) => {
-                    out.extend(["[:", class, ":]"]);
-                    rest = behind;
-                    continue;
-                }
-                None => out.push_str("\\["),
-            },
-            '\\' => {
-                let escaped = behind.chars().next();
-                out.push('\\');
-                out.extend(escaped);
-                rest = &behind[escaped.map_or(0, char::len_utf8)..];
-                continue;
-            }
-            '&' | '~' => out.extend(['\\', character]),
-            other => out.push(other),
-        }
-        rest = behind;
-    }
-    rest
+    Ok(Pattern { regex: Regex::try_new(pattern, options)?, is_global: flags.contains('g') })
 }
 
 /// The flags of a row; empty if the call has none.
@@ -200,7 +85,7 @@ fn likes(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let found = rows(columns, |row| {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
         no_global(pattern, "regexp_like")?;
-        Ok(Some(pattern.regex.is_match(texts.value(row))))
+        pattern.regex.is_match(texts.value(row)).map(Some)
     });
     Ok(Arc::new(BooleanArray::from(found?)))
 }
@@ -289,36 +174,21 @@ impl Replacement<'_> {
     /// Writes the text with its matches replaced. `start`: the byte position from which matches count.
     fn write(&self, out: &mut Texts, text: &str, start: usize) -> Result<()> {
         let mut copied = 0;
-        for (count, captures) in (1..).zip(matches_from(self.regex, text, start)) {
+        for (count, captures) in (1..).zip(self.regex.matches(text, start)) {
+            let captures = captures?;
             if matches!(self.places, Places::Nth(wanted) if count != wanted) {
                 continue;
             }
-            let Some(found) = captures.get(0) else { continue };
-            out.push(&text[copied..found.start()])?;
+            let found = captures.whole();
+            out.push(&text[copied..found.start])?;
             expand(&captures, self.text, out)?;
-            copied = found.end();
+            copied = found.end;
             if matches!(self.places, Places::Nth(_)) {
                 break;
             }
         }
         out.push(&text[copied..])
     }
-}
-
-/// Matches from `start` on. Word boundaries take the text before `start` into account.
-pub(crate) fn matches_from<'a>(regex: &'a Regex, text: &'a str, start: usize) -> impl Iterator<Item = Captures<'a>> {
-    let mut next = Some(start);
-    std::iter::from_fn(move || {
-        let captures = regex.captures_at(text, next?)?;
-        let found = captures.get(0)?;
-        next = if found.end() > found.start() {
-            Some(found.end())
-        } else {
-            // After an empty match, the search continues one character later.
-            text[found.end()..].chars().next().map(|character| found.end() + character.len_utf8())
-        };
-        Some(captures)
-    })
 }
 
 /// Expands a replacement: `\1` to `\9` are groups, `\&` is the whole match, `\\` a backslash.
@@ -328,10 +198,10 @@ fn expand(captures: &Captures, replacement: &str, out: &mut Texts) -> Result<()>
         out.push(before)?;
         let mut characters = behind.chars();
         match characters.next() {
-            Some('&') => out.push(captures.get(0).map_or("", |found| found.as_str()))?,
+            Some('&') => out.push(captures.text(0).unwrap_or_default())?,
             Some(digit @ '1'..='9') => {
-                let group = digit.to_digit(10).and_then(|digit| captures.get(digit as usize));
-                out.push(group.map_or("", |found| found.as_str()))?;
+                let group = digit.to_digit(10).and_then(|digit| captures.text(digit as usize));
+                out.push(group.unwrap_or_default())?;
             }
             Some('\\') | None => out.push("\\")?,
             Some(other) => {
@@ -355,7 +225,7 @@ fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
         }
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
         no_global(pattern, "regexp_split_to_array")?;
-        for part in split(&pattern.regex, texts.value(row)) {
+        for part in split(&pattern.regex, texts.value(row))? {
             arrays.values().append_value(part);
         }
         arrays.append(true);
@@ -364,17 +234,18 @@ fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// Splits a text at its matches. Empty matches at the ends of the text, or directly after another match, do not split.
-fn split<'a>(regex: &Regex, text: &'a str) -> Vec<&'a str> {
+fn split<'a>(regex: &Regex, text: &'a str) -> Result<Vec<&'a str>> {
     let (mut parts, mut start) = (Vec::new(), 0);
-    for found in regex.find_iter(text) {
-        if found.is_empty() && (found.start() == start || found.start() == text.len()) {
+    for found in regex.matches(text, 0) {
+        let found = found?.whole();
+        if found.is_empty() && (found.start == start || found.start == text.len()) {
             continue;
         }
-        parts.push(&text[start..found.start()]);
-        start = found.end();
+        parts.push(&text[start..found.start]);
+        start = found.end;
     }
     parts.push(&text[start..]);
-    parts
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -416,7 +287,7 @@ mod tests {
     #[test]
     fn texts_are_cut_at_matches() {
         let check = |text, pattern, expected: &[&str]| {
-            assert_eq!(split(&compile(pattern, "").unwrap().regex, text), expected, "{text} at {pattern}");
+            assert_eq!(split(&compile(pattern, "").unwrap().regex, text).unwrap(), expected, "{text} at {pattern}");
         };
         check("hello world", "\\s+", &["hello", "world"]);
         check("abc", "\\s*", &["a", "b", "c"]);
@@ -426,7 +297,7 @@ mod tests {
 
     #[test]
     fn patterns_that_cannot_be_are_refused() {
-        assert!(compile("(", "").is_err() && compile("a", "z").is_err() && compile("(?=a)", "").is_err());
+        assert!(compile("(", "").is_err() && compile("a", "z").is_err() && compile("(a)\\2", "").is_err());
         assert!(start_of("abc", 0).is_err());
         assert_eq!(start_of("é1", 2).unwrap(), 2);
     }

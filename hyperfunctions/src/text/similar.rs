@@ -35,9 +35,8 @@ fn expression(pattern: &str, escape: &str) -> Result<String> {
         match character {
             _ if escape.starts_with(character) => match characters.next() {
                 Some('"') if !in_class => parts.push(std::mem::take(&mut part)),
-                // The regex crate reads `\<` and `\>` as the ends of a word.
-                Some(next) if next.is_ascii() && !matches!(next, '<' | '>') => part.extend(['\\', next]),
-                next => part.extend(next),
+                Some(next) => part.extend(['\\', next]),
+                None => {}
             },
             '\\' => part.push_str("\\\\"),
             '[' | ']' => {
@@ -52,11 +51,11 @@ fn expression(pattern: &str, escape: &str) -> Result<String> {
             _ => part.push(character),
         }
     }
-    // `substring` returns the text between the separators. The flag U makes the text before them as short as possible.
+    // `substring` returns the text between the separators. The text before them is as short as possible.
     match parts.as_slice() {
         [] => Ok(format!("^(?:{part})$")),
-        [before] => Ok(format!("^(?U:{before})({part})$")),
-        [before, wanted] => Ok(format!("^(?U:{before})({wanted})(?:{part})$")),
+        [before] => Ok(format!("^(?:{before}){{1,1}}?({part})$")),
+        [before, wanted] => Ok(format!("^(?:{before}){{1,1}}?({wanted}){{1,1}}(?:{part})$")),
         _ => Err(refusal(
             INVALID_USE_OF_ESCAPE_CHARACTER,
             "SQL regular expression may not contain more than two escape-double-quote separators",
@@ -67,6 +66,7 @@ fn expression(pattern: &str, escape: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::expressions::{Options, Regex};
 
     #[test]
     fn patterns_match_the_whole_text() {
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn separators_mark_the_earliest_part() {
-        let regex = regex::Regex::new(&expression("%#\"o+b_#\"%", "#").unwrap()).unwrap();
-        assert_eq!(&regex.captures("foobar").unwrap()[1], "ooba");
+        let regex = Regex::try_new(&expression("%#\"o+b_#\"%", "#").unwrap(), Options::default()).unwrap();
+        assert_eq!(regex.nth("foobar", 0, 0).unwrap().unwrap().text(1), Some("ooba"));
     }
 }

@@ -26,6 +26,8 @@ use crate::time::units::for_each_unit;
 /// Days from Julian day 0 to 1970-01-01.
 const JULIAN_EPOCH: i64 = 2_440_588;
 const PRECISION: u8 = 38;
+/// Units that only values with a time zone have. The planner computes those.
+const ZONE_UNITS: [&str; 5] = ["timezone", "timezone_h", "timezone_hour", "timezone_m", "timezone_minute"];
 
 /// A unit of time in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -178,10 +180,16 @@ impl ScalarUDFImpl for Part {
         };
         let whole = matches!(time, ColumnarValue::Scalar(_));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;
+        if times.null_count() == times.len() {
+            return Ok(ScalarValue::try_from(args.return_type())?.into());
+        }
         let Some(unit) = Unit::parse(name) else {
+            let is_of_zone = ZONE_UNITS.iter().any(|unit| name.eq_ignore_ascii_case(unit));
+            let (sqlstate, what) =
+                if is_of_zone { (FEATURE_NOT_SUPPORTED, "supported") } else { (INVALID_PARAMETER_VALUE, "recognized") };
             return Err(refusal(
-                INVALID_PARAMETER_VALUE,
-                format!("unit \"{name}\" not recognized for type {}", shown_type(times.data_type())),
+                sqlstate,
+                format!("unit \"{name}\" not {what} for type {}", shown_type(times.data_type())),
             ));
         };
         let scale = unit.scale(times.data_type());

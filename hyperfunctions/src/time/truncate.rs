@@ -83,6 +83,9 @@ impl ScalarUDFImpl for Truncate {
         };
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;
+        if times.null_count() == times.len() {
+            return Ok(ScalarValue::try_from(args.return_type())?.into());
+        }
         let unit = Unit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
         let Some(unit) = unit else {
             return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{name}\" not recognized for type of a time")));

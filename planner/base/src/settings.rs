@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
-use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, TimeZone};
+use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, IntervalStyle, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::sqlstate::{CANT_CHANGE_RUNTIME_PARAM, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
 
@@ -124,7 +124,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed idle time between queries, when not in a transaction.";
     "in_hot_standby" = "off", Kind::Fixed, true, "Shows whether hot standby is currently active.";
     "integer_datetimes" = "on", Kind::Fixed, true, "Shows whether datetimes are integer based.";
-    "IntervalStyle" = "postgres", Kind::Enum(&["postgres"]), true, "Sets the display format for interval values.";
+    "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "Sets the display format for interval values.";
     "jit" = "off", Kind::Bool, false, "Allow JIT compilation.";
     "join_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false, "Sets the FROM-list size beyond which JOIN constructs are not flattened.";
     "lc_collate" = "C", Kind::Fixed, false, "Shows the collation order locale.";
@@ -450,6 +450,7 @@ impl Settings {
         Format {
             time_zone: self.time_zone(),
             date_style: date_style(self.raw(DATE_STYLE)),
+            interval_style: IntervalStyle::parse(self.raw("intervalstyle")).unwrap_or_default(),
             extra_float_digits: self.raw("extra_float_digits").parse().unwrap_or(1),
             bytea_output: if self.raw("bytea_output") == "escape" { ByteaOutput::Escape } else { ByteaOutput::Hex },
             now_us,
@@ -580,8 +581,7 @@ fn check_enum(name: &str, value: &str, values: &[&str]) -> Result<String, SqlErr
             return Ok(word.to_owned());
         }
     }
-    let known_elsewhere = matches!(name, "IntervalStyle" | "standard_conforming_strings");
-    if known_elsewhere {
+    if name == "standard_conforming_strings" {
         return Err(SqlError::unsupported(format!("{name} can only be {}", values.join(" or "))));
     }
     Err(invalid(name, value).with_hint(format!("Available values: {}.", values.join(", "))))

@@ -2,6 +2,7 @@
 
 mod clause;
 mod errors;
+mod sort_keys;
 mod scope;
 mod coerce;
 mod literals;
@@ -16,6 +17,7 @@ mod choices;
 mod containers;
 mod assignments;
 mod subqueries;
+mod hypothetical;
 mod aggregates;
 mod windows;
 mod expressions;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::Place;
 use meridian_planner_syntax::name::Name;
+pub use meridian_planner_syntax::query_spellings::Exclusion;
 
 use crate::casts::{self, Context};
 use crate::deeper;
@@ -211,6 +212,7 @@ pub struct Frame {
     pub units: FrameUnits,
     pub start: FrameBound,
     pub end: FrameBound,
+    pub exclusion: Option<Exclusion>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

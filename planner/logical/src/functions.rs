@@ -1,12 +1,13 @@
 //! Functions that only a gateway evaluates: values as text in PostgreSQL's format, and functions about the session.
 
 pub mod session;
+mod abbreviations;
 pub(crate) mod advisory;
-mod array_assign;
 pub(crate) mod closure;
 pub mod convert;
 pub(crate) mod domains;
 pub(crate) mod enums;
+pub(crate) mod frames;
 pub mod identifiers;
 pub(crate) mod or_empty;
 pub mod plan_parameter;
@@ -32,7 +33,7 @@ use meridian_hyperfunctions::properties::{Properties, stated_by};
 
 /// The kernels of this crate that are found by their names, and are the same for all statements.
 pub(crate) fn all() -> Vec<Arc<ScalarUDF>> {
-    vec![Arc::new(like_escape::like_escape()), Arc::new(array_assign::array_assign())]
+    vec![Arc::new(like_escape::like_escape()), Arc::new(abbreviations::at_abbreviation())]
 }
 
 /// Simplifies an expression over the columns of `schema`. One without columns and volatile calls becomes a literal.

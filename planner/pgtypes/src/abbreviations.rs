@@ -1,8 +1,38 @@
 //! Abbreviations of time zones at the end of a literal (`12:00 PST`), with their seconds east of UTC. This is the
 //! default set of PostgreSQL 15 (`timezone_abbreviations`), sorted for binary search. An abbreviation whose meaning has
-//! changed over time has its current one.
+//! changed over time is also a [`Shifting`].
 
-use meridian_proto::zone::TimeZone;
+use meridian_proto::zone::{TimeZone, Zone};
+
+/// An abbreviation that means what it meant in its zone at the time, as `MSK` does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shifting {
+    name: &'static str,
+    zone: Zone,
+    /// The offset for a time without a date.
+    pub today_east_s: i32,
+}
+
+impl Shifting {
+    #[must_use]
+    pub fn find(abbreviation: &str) -> Option<Self> {
+        let (name, zone) = SHIFTING.iter().find(|(name, _)| name.eq_ignore_ascii_case(abbreviation))?;
+        Some(Self { name, zone: Zone::parse(zone)?, today_east_s: offset_of(name)? })
+    }
+
+    /// Seconds east of UTC at a moment. During summer time the abbreviation keeps the offset of the winter before.
+    #[must_use]
+    pub fn offset_s_at(self, utc_s: i64) -> i32 {
+        const MONTH_S: i64 = 30 * 86_400;
+        let is_in_use = |at: &i64| self.zone.abbreviation_at(*at).eq_ignore_ascii_case(self.name);
+        self.zone.offset_s_at((0..24).map(|months| utc_s - months * MONTH_S).find(is_in_use).unwrap_or(utc_s))
+    }
+
+    #[must_use]
+    pub fn offset_s_at_local(self, local_s: i64) -> i32 {
+        self.offset_s_at(local_s - i64::from(self.zone.offset_s_at_local(local_s)))
+    }
+}
 
 /// Parses a zone at the end of a date literal. Unlike `SET TIME ZONE`, this accepts abbreviations.
 #[must_use]
@@ -16,6 +46,24 @@ pub(crate) fn offset_of(abbreviation: &str) -> Option<i32> {
     let place = ABBREVIATIONS.binary_search_by_key(&abbreviation, |(name, _)| name).ok()?;
     Some(ABBREVIATIONS[place].1)
 }
+
+#[rustfmt::skip]
+const SHIFTING: &[(&str, &str)] = &[
+    ("amst", "Asia/Yerevan"), ("anast", "Asia/Anadyr"), ("anat", "Asia/Anadyr"),
+    ("arst", "America/Argentina/Buenos_Aires"), ("art", "America/Argentina/Buenos_Aires"), ("azst", "Asia/Baku"),
+    ("azt", "Asia/Baku"), ("ckt", "Pacific/Rarotonga"), ("clt", "America/Santiago"), ("davt", "Antarctica/Davis"),
+    ("easst", "Pacific/Easter"), ("east", "Pacific/Easter"), ("fkst", "Atlantic/Stanley"),
+    ("fkt", "Atlantic/Stanley"), ("gest", "Asia/Tbilisi"), ("get", "Asia/Tbilisi"), ("gyt", "America/Guyana"),
+    ("iot", "Indian/Chagos"), ("irkst", "Asia/Irkutsk"), ("irkt", "Asia/Irkutsk"), ("kgt", "Asia/Bishkek"),
+    ("kost", "Pacific/Kosrae"), ("krast", "Asia/Krasnoyarsk"), ("krat", "Asia/Krasnoyarsk"),
+    ("lhdt", "Australia/Lord_Howe"), ("lint", "Pacific/Kiritimati"), ("lkt", "Asia/Colombo"),
+    ("magst", "Asia/Magadan"), ("magt", "Asia/Magadan"), ("mawt", "Antarctica/Mawson"), ("msk", "Europe/Moscow"),
+    ("novst", "Asia/Novosibirsk"), ("novt", "Asia/Novosibirsk"), ("nut", "Pacific/Niue"), ("omsst", "Asia/Omsk"),
+    ("omst", "Asia/Omsk"), ("petst", "Asia/Kamchatka"), ("pett", "Asia/Kamchatka"), ("pyt", "America/Asuncion"),
+    ("sgt", "Asia/Singapore"), ("tkt", "Pacific/Fakaofo"), ("tmt", "Asia/Ashgabat"), ("ulat", "Asia/Ulaanbaatar"),
+    ("vet", "America/Caracas"), ("vlast", "Asia/Vladivostok"), ("vlat", "Asia/Vladivostok"),
+    ("volt", "Europe/Volgograd"), ("yakst", "Asia/Yakutsk"), ("yakt", "Asia/Yakutsk"), ("yekt", "Asia/Yekaterinburg"),
+];
 
 #[rustfmt::skip]
 const ABBREVIATIONS: &[(&str, i32)] = &[

@@ -11,7 +11,7 @@ use arrow::array::{
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::{Fields as IntervalFields, Modifier};
+use meridian_proto::modifier::Modifier;
 use meridian_proto::packed::Packed;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
@@ -212,8 +212,8 @@ impl ColumnBuilder {
             Values::Time(builder) => builder.append_value(datetime::parse_time(text, format)?),
             Values::Interval(builder, modifier) => {
                 let text = String::from_utf8_lossy(text);
-                let text = modifier.map_or(Cow::Borrowed(&*text), |modifier| spelled_out(modifier, &text));
-                builder.append_value(datetime::parse_interval(&text)?);
+                let text = modifier.map_or(Cow::Borrowed(&*text), |modifier| datetime::with_fields(&text, modifier));
+                builder.append_value(datetime::parse_interval(&format.interval_style.with_signs(&text))?);
             }
             Values::Uuid(builder) => append_uuid(builder, uuid::parse(text)?)?,
             Values::Bytea(builder) => append_bytes(builder, &bytea::parse(text)?, &mut self.byte_count)?,
@@ -475,19 +475,6 @@ fn append_bytes(builder: &mut BinaryBuilder, bytes: &[u8], byte_count: &mut usiz
 fn append_uuid(builder: &mut FixedSizeBinaryBuilder, value: [u8; 16]) -> Result<(), ValueError> {
     // Appending fails only for a wrong length.
     builder.append_value(value).map_err(|_| ValueError::binary_length(value.len(), 16))
-}
-
-/// The text of an interval with the units that its type implies: that of a bare number, and those of `2:03`.
-#[must_use]
-pub fn spelled_out(modifier: Modifier, text: &str) -> Cow<'_, str> {
-    let is_short = text.matches(':').count() == 1 && !text.contains('.');
-    match (modifier, text.split_once(':')) {
-        (Modifier::Interval { fields: Some(IntervalFields::MinuteToSecond), .. }, Some((before, _))) if is_short => {
-            let (days, time) = text.split_at(before.trim_end_matches(|digit: char| digit.is_ascii_digit()).len());
-            Cow::Owned(format!("{days}0:{time}"))
-        }
-        _ => modifier.with_unit(text),
-    }
 }
 
 fn too_large() -> ValueError {

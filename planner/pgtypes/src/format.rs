@@ -4,12 +4,14 @@ use meridian_proto::zone::TimeZone;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::date_style::DateStyle;
+use crate::interval_style::IntervalStyle;
 
-/// The session settings that determine the form of values. IntervalStyle is always `postgres`.
+/// The session settings that determine the form of values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format {
     pub time_zone: TimeZone,
     pub date_style: DateStyle,
+    pub interval_style: IntervalStyle,
     /// Above 0: the shortest text that is read back as the same float. Otherwise the number of digits relative to 15 (6
     /// for real).
     pub extra_float_digits: i32,
@@ -32,6 +34,7 @@ impl Default for Format {
         Self {
             time_zone: TimeZone::utc(),
             date_style: DateStyle::default(),
+            interval_style: IntervalStyle::default(),
             extra_float_digits: 1,
             bytea_output: ByteaOutput::Hex,
             now_us: None,

@@ -11,6 +11,7 @@ pub mod error;
 
 mod abbreviations;
 pub mod date_style;
+mod interval_style;
 pub mod encoding;
 
 pub mod format;
@@ -29,15 +30,17 @@ pub mod copy;
 #[doc(hidden)]
 pub mod arbitrary;
 
+pub use abbreviations::Shifting;
 pub use arrow::datatypes::IntervalMonthDayNano;
 pub use builder::{ColumnBuilder, from_binary, from_text};
 pub use data_row::{ColumnWriter, DataRowWriter};
 pub use date_style::DateStyle;
-pub use datetime::parse_interval;
+pub use datetime::{parse_interval, with_fields};
 pub use encoder::Encoder;
 pub use encoding::Encoding;
 pub use error::ValueError;
 pub use format::{ByteaOutput, Format};
+pub use interval_style::IntervalStyle;
 pub use meridian_proto::zone::TimeZone;
 pub use records::to_text;
 pub use types::numeric::rescale as rescale_numeric;

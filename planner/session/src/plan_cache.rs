@@ -341,7 +341,7 @@ fn key_of_constants(
     let mut key = Vec::with_capacity(64);
     let format = &environment.format;
     push_text(&mut key, format.time_zone.name());
-    key.extend([format.date_style.form as u8, format.date_style.order as u8]);
+    key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
     let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves];
     catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));

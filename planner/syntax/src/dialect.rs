@@ -106,7 +106,7 @@ impl Dialect for Postgres {
         if taken.is_err() {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
-        if is_values(parser) {
+        if is_values(parser) || is_compound_query(parser) {
             return Some(subquery(parser));
         }
         interval_of_digits(parser).or_else(|| typed_literal(parser)).map(Ok).or_else(|| self.prefix_operator(parser))
@@ -165,6 +165,7 @@ impl Dialect for Postgres {
         is_custom_operator_part(ch: char) -> bool;
         supports_filter_during_aggregation() -> bool;
         supports_group_by_expr() -> bool;
+        supports_order_by_using_operator() -> bool;
         prec_value(prec: Precedence) -> u8;
         allow_extract_custom() -> bool;
         allow_extract_single_quotes() -> bool;
@@ -249,6 +250,24 @@ fn quantified(parser: &mut Parser, left: &Expr, compare_op: BinaryOperator) -> R
 fn is_values(parser: &Parser) -> bool {
     let is_open = |ahead| parser.peek_nth_token_ref(ahead).token == Token::LParen;
     is_open(0) && keyword_at(parser, 1) == Keyword::VALUES && is_open(2)
+}
+
+/// Whether a query such as `((SELECT 1) UNION SELECT 2)` comes next, whose first part sqlparser would take for a value.
+fn is_compound_query(parser: &Parser) -> bool {
+    use Keyword::{EXCEPT, FETCH, INTERSECT, LIMIT, OFFSET, ORDER, SELECT, UNION, VALUES, WITH};
+    let token = |ahead: usize| &parser.token_at(parser.index() + ahead).token;
+    let is_among =
+        |ahead: usize, all: &[Keyword]| matches!(token(ahead), Token::Word(word) if all.contains(&word.keyword));
+    let opened = (0..).take_while(|ahead| *token(*ahead) == Token::LParen).count();
+    if opened < 2 || !is_among(opened, &[SELECT, VALUES, WITH]) {
+        return false;
+    }
+    let mut depth = 0;
+    let close = (1..).find(|ahead| {
+        depth += i32::from(*token(*ahead) == Token::LParen) - i32::from(*token(*ahead) == Token::RParen);
+        depth == 0 || *token(*ahead) == Token::EOF
+    });
+    close.is_some_and(|close| is_among(close + 1, &[UNION, INTERSECT, EXCEPT, ORDER, LIMIT, OFFSET, FETCH]))
 }
 
 fn keyword_at(parser: &Parser, ahead: usize) -> Keyword {

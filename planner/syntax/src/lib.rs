@@ -7,6 +7,8 @@ pub mod walk;
 pub mod tokens;
 mod dialect;
 pub mod spellings;
+pub mod query_spellings;
+mod unbuilt;
 pub mod fingerprint;
 pub mod name;
 pub mod types;

@@ -8,6 +8,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 
 use crate::name::{Name, identifier, object_name};
+use crate::query_spellings::Exclusion;
 use crate::spellings::is_only;
 use crate::statements::update_delete::select;
 use crate::trees::parse_query_text;
@@ -32,6 +33,13 @@ impl VisitorMut for Mapping<'_> {
 
     fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
         self.ctes.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| identifier(&cte.alias.name)));
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<SqlError> {
+        if let ast::Expr::Function(ast::Function { over: Some(ast::WindowType::WindowSpec(window)), .. }) = expr {
+            Exclusion::spell_out(window);
+        }
         ControlFlow::Continue(())
     }
 

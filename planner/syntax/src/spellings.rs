@@ -8,8 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
-use datafusion::sql::sqlparser::tokenizer::Span;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use datafusion::sql::sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use crate::dialect::Postgres;
 use crate::walk::WalkMut;
@@ -89,14 +88,6 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             [Keyword::USING, ..] if is(&tokens, at + 1, &Token::LParen) => alias_into_list(&mut tokens, at + 1),
             [Keyword::SET, ..] if tokens[..at].iter().any(|word| keyword(word) == Keyword::UPDATE) => {
                 subscripts_apart(&mut tokens, at + 1)
-            }
-            // sqlparser reads the quoted offset of a frame as an interval, and no cast after it.
-            [Keyword::ROWS | Keyword::RANGE | Keyword::GROUPS | Keyword::BETWEEN | Keyword::AND, ..]
-                if is_cast_offset(&tokens[at + 1..]) =>
-            {
-                let span = tokens[at + 1].span;
-                tokens.insert(at + 2, TokenWithSpan::new(Token::RParen, span));
-                tokens.insert(at + 1, TokenWithSpan::new(Token::LParen, span));
             }
             [Keyword::TRIM, ..] if is(&tokens, at + 1, &Token::LParen) => trim_to_call(&mut tokens, at),
             [_, Keyword::VARIADIC, _] if matches!(tokens[at].token, Token::LParen | Token::Comma) => {
@@ -241,15 +232,6 @@ fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
     tokens.splice(only.., rest);
 }
 
-fn is_cast_offset(tokens: &[TokenWithSpan]) -> bool {
-    /// Most tokens in the name of a type, as in `interval day to second(3)`.
-    const NAME_TOKENS_MAX: usize = 7;
-    let ends_offset = |word: &TokenWithSpan| matches!(keyword(word), Keyword::PRECEDING | Keyword::FOLLOWING);
-    matches!(tokens.first().map(|first| &first.token), Some(Token::SingleQuotedString(_)))
-        && is(tokens, 1, &Token::DoubleColon)
-        && tokens[2..].iter().take(NAME_TOKENS_MAX + 1).any(ends_offset)
-}
-
 /// Turns `GENERATED ... AS IDENTITY (SEQUENCE NAME s)` into `CONSTRAINT [s] GENERATED ... AS IDENTITY`. Returns the
 /// number of tokens that it has put before the one at `at`.
 fn name_before_identity(tokens: &mut Vec<TokenWithSpan>, at: usize) -> usize {
@@ -317,6 +299,6 @@ pub(crate) fn keyword(token: &TokenWithSpan) -> Keyword {
     }
 }
 
-fn is(tokens: &[TokenWithSpan], at: usize, wanted: &Token) -> bool {
+pub(crate) fn is(tokens: &[TokenWithSpan], at: usize, wanted: &Token) -> bool {
     tokens.get(at).is_some_and(|token| token.token == *wanted)
 }

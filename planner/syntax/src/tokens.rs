@@ -2,7 +2,9 @@
 //! form. Errors name a token's position in the text.
 
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
-use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError};
+use datafusion::sql::sqlparser::tokenizer::{
+    Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace,
+};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, checkpoint_before};
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
@@ -24,10 +26,22 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     Tokenizer::new(&PostgreSqlDialect {}, text)
         .tokenize_with_location_into_buf_with_mapper(&mut tokens, checked)
         .map_err(|error| tokenizer_error(text, &error))?;
+    tokens.retain(|token| {
+        !matches!(
+            token.token,
+            Token::Whitespace(
+                Whitespace::Space | Whitespace::Tab | Whitespace::Newline | Whitespace::SingleLineComment { .. }
+            )
+        )
+    });
+    tokens.dedup_by(continues_string);
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     tokens.shrink_to_fit();
-    if let Some(token) = tokens.iter().find(|token| is_hexadecimal_number(text, token)) {
-        let number = slice(text, token, token);
+    let hexadecimal = tokens.iter().find(|token| is_hexadecimal_number(text, token)).map(|token| (token, token));
+    let other =
+        || tokens.windows(2).find(|pair| is_binary_or_octal(&pair[0], &pair[1])).map(|pair| (&pair[0], &pair[1]));
+    if let Some((token, last)) = hexadecimal.or_else(other) {
+        let number = slice(text, token, last);
         let message = format!("trailing junk after numeric literal at or near \"{number}\"");
         return Err(SqlError::new(SYNTAX_ERROR, message).with_position(position_of(text, token.span.start)));
     }
@@ -44,6 +58,30 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
 /// bit string instead.
 fn is_hexadecimal_number(text: &str, token: &TokenWithSpan) -> bool {
     matches!(token.token, Token::HexStringLiteral(_)) && text[offset_of(text, token.span.start)..].starts_with('0')
+}
+
+/// Whether two tokens are a number such as `0b101` or `0o17`. They would otherwise be a zero with an alias.
+fn is_binary_or_octal(zero: &TokenWithSpan, rest: &TokenWithSpan) -> bool {
+    let (Token::Number(digits, _), Token::Word(word)) = (&zero.token, &rest.token) else { return false };
+    let is_number = matches!(
+        word.value.as_bytes(),
+        [b'b' | b'B' | b'o' | b'O'] | [b'b' | b'B' | b'o' | b'O', b'0'..=b'9' | b'_', ..]
+    );
+    digits == "0" && is_number && word.quote_style.is_none() && zero.span.end == rest.span.start
+}
+
+/// Appends a quoted text to the one before it, if a line ends between the two.
+fn continues_string(next: &mut TokenWithSpan, before: &mut TokenWithSpan) -> bool {
+    match (&mut before.token, &next.token) {
+        (Token::SingleQuotedString(text), Token::SingleQuotedString(more))
+            if before.span.end.line < next.span.start.line =>
+        {
+            text.push_str(more);
+            before.span.end = next.span.end;
+            true
+        }
+        _ => false,
+    }
 }
 
 /// An operator may end in a plus or minus sign only if it contains one of these characters.

@@ -10,8 +10,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
 use crate::dialect::Postgres;
+use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
+use crate::unbuilt::unbuilt_form;
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
 const RECURSION_MAX: usize = 100;
@@ -32,7 +34,8 @@ pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     let tokens = tokenize(text)?;
     let dialect = Postgres::for_tokens(tokens.len());
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(respelled(with_selects(&tokens)));
+    let mut parser =
+        Parser::new(&dialect).with_tokens_with_locations(respelled_queries(respelled(with_selects(&tokens))));
     let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
     Ok(expr)
 }
@@ -41,12 +44,12 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
     let dialect = Postgres::for_tokens(tokens.len());
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
-        .with_tokens_with_locations(respelled(with_selects(tokens)));
+        .with_tokens_with_locations(respelled_queries(respelled(with_selects(tokens))));
     let mut statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let token = tokens.iter().find(|token| token.span == next.span);
-        return Err(syntax_error(text, token.or(Some(&next))));
+        return Err(error_at(text, tokens, token.unwrap_or(&next)));
     }
     restore_wildcards(&mut statement, tokens);
     Ok(statement)
@@ -70,28 +73,16 @@ pub(crate) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
         };
     };
     match tokens.iter().find(|token| token.span.start == location) {
-        Some(token) if message.starts_with("Expected: )") && token.to_string().eq_ignore_ascii_case("exclude") => {
-            SqlError::unsupported("EXCLUDE in a window frame is not supported")
-                .with_hint("Combine a frame before the current row with one after it.")
-        }
-        Some(token) if tokens.windows(4).any(|words| words[3] == *token && lists_columns_to_set(words)) => {
-            SqlError::unsupported("a list of columns after SET NULL or SET DEFAULT is not supported")
-        }
-        Some(token)
-            if token.token == Token::LBracket
-                && message.starts_with("Expected: )")
-                && tokens.iter().any(|word| matches!(keyword(word), Keyword::INSERT | Keyword::SET)) =>
-        {
-            SqlError::unsupported("subscripts are not supported in a list of columns").with_hint("Use SET a[1] = ...")
-        }
-        Some(token) => syntax_error(text, Some(token)),
+        Some(token) => error_at(text, tokens, token),
         None => SqlError::new(SYNTAX_ERROR, message.clone()).with_position(position_of(text, location)),
     }
 }
 
-fn lists_columns_to_set(words: &[TokenWithSpan]) -> bool {
-    use Keyword::{DEFAULT, DELETE, NULL, SET};
-    matches!([0, 1, 2].map(|at| keyword(&words[at])), [DELETE, SET, NULL | DEFAULT]) && words[3].token == Token::LParen
+fn error_at(text: &str, tokens: &[TokenWithSpan], token: &TokenWithSpan) -> SqlError {
+    match tokens.iter().position(|other| other.span == token.span).and_then(|at| unbuilt_form(tokens, at)) {
+        Some(form) => SqlError::unsupported(format!("{form} is not supported")),
+        None => syntax_error(text, Some(token)),
+    }
 }
 
 /// Spells out `TABLE t` as `SELECT * FROM t` where a query may start.

@@ -78,7 +78,7 @@ const TEXTS: &[(&str, &str, &str)] = &[
     ("'x' ~* '('", "2201B", "invalid regular expression: parentheses () not balanced"),
     ("'x' !~ '*'", "2201B", "invalid regular expression: quantifier operand invalid"),
     ("'x' ~ '[b-a]'", "2201B", "invalid regular expression: invalid character range"),
-    ("'x' ~ '(?=x)'", "0A000", "this form of regular expression is not supported: it looks around or refers back"),
+    ("'x' ~ '(x)\\2'", "2201B", "invalid regular expression: invalid backreference number"),
     ("'x' SIMILAR TO '['", "2201B", "invalid regular expression: brackets [] not balanced"),
     ("regexp_replace('a', '(', 'b')", "2201B", "invalid regular expression: parentheses () not balanced"),
     ("regexp_replace('a', 'a', 'b', 'z')", "22023", "invalid regular expression option: \"z\""),

@@ -57,6 +57,7 @@ mod queries;
 mod random_changes;
 mod random_queries;
 mod refusals;
+mod registry;
 mod released;
 mod replicas;
 mod roles;

@@ -29,6 +29,9 @@ impl Binder<'_> {
         if let Some(value) = self.keyword_call(written)? {
             return Ok(value);
         }
+        if let Some(value) = self.hypothetical(written)? {
+            return Ok(value);
+        }
         let (value, aggregate) = self.with_clauses(written)?;
         match (aggregate, &written.over) {
             (None, _) => self.plain_call(value),
@@ -45,10 +48,6 @@ impl Binder<'_> {
         let clauses = clauses_of(written)?;
         let name = meridian_planner_syntax::calls::function_name(&written.name).unwrap_or_default();
         let overloads = registry::find(&name);
-        let is_window = !overloads.is_empty() && overloads.iter().all(|function| function.kind == Kind::Window);
-        if is_window && !written.within_group.is_empty() && written.over.is_none() && !clauses.arguments.is_empty() {
-            return Err(SqlError::unsupported(format!("the hypothetical-set aggregate {name} is not supported")));
-        }
         let outer = self.level().within;
         if written.over.is_some() {
             self.level().within = Some(Within::Window);
@@ -81,6 +80,9 @@ impl Binder<'_> {
 
     /// The arguments and the order. The values of WITHIN GROUP are also the last arguments.
     fn parts_of(&mut self, written: &ast::Function, clauses: &Clauses<'_>) -> Result<(Arguments, Vec<Order<Expr>>)> {
+        if !written.within_group.is_empty() && !clauses.order.is_empty() {
+            return Err(syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
+        }
         let mut arguments = self.arguments(clauses.arguments)?;
         let order = self.orders(if written.within_group.is_empty() { clauses.order } else { &written.within_group })?;
         if !written.within_group.is_empty() && registry_has_ordered_set(&written.name) {

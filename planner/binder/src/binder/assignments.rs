@@ -1,8 +1,6 @@
 //! The forms that UPDATE, INSERT and MERGE add to their queries: a column's value with a new field or element, and a
 //! value that several columns share.
 
-use std::sync::Arc;
-
 use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
@@ -11,10 +9,10 @@ use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNDEFINED_COLUMN};
 use super::Binder;
 use super::containers::{field_at, no_subscripts};
 use super::errors::{foreign_syntax, syntax};
+use super::literals::{integer, literal};
 use crate::Result;
 use crate::casts::{Context, is_allowed};
-use crate::registry::{Absent, Function, Implementation, Kind, Parameter, Pattern, Volatility};
-use crate::tree::{Call, Expr, Node};
+use crate::tree::{Choice, Expr, Node};
 use crate::types::{Field, Type, Typmod};
 
 impl Binder<'_> {
@@ -25,38 +23,52 @@ impl Binder<'_> {
             [AccessExpr::Dot(ast::Expr::Identifier(field)), rest @ ..] => {
                 self.assign_field(whole, name, &identifier(field), rest, value)
             }
-            [AccessExpr::Subscript(_), ..] if whole.of == Type::Jsonb => {
-                Err(SqlError::unsupported("assignments to subscripts of jsonb are not supported")
-                    .with_hint("Use jsonb_set."))
-            }
+            [AccessExpr::Subscript(_), ..] if whole.of == Type::Jsonb => self.assign_jsonb(whole, name, path, value),
+            [AccessExpr::Subscript(_), ..] if whole.of.element().is_none() => Err(no_subscripts(&whole)),
             [AccessExpr::Subscript(_), AccessExpr::Subscript(_), ..] => {
                 Err(SqlError::unsupported("arrays of several dimensions are not supported"))
             }
             [AccessExpr::Subscript(Subscript::Index { index }), rest @ ..] => {
-                let of = whole.of.element().ok_or_else(|| no_subscripts(&whole))?.clone();
-                let index = self.expr(index).and_then(|index| self.position(index))?;
+                let (of, typmod) = (whole.of.element().ok_or_else(|| no_subscripts(&whole))?.clone(), whole.typmod);
+                let index = self.bound(index)?;
                 let old = Expr::new(Node::Subscript(Box::new([whole.clone(), index.clone()])), of);
-                let element = self.assign(Expr { typmod: whole.typmod, ..old }, name, rest, value)?;
-                Ok(changed_array(vec![whole, index, element], Pattern::Element))
+                let element = self.assign(Expr { typmod, ..old }, name, rest, value)?;
+                Ok(Expr { typmod, ..self.built_in("_assign_element", vec![whole, element, index])? })
             }
-            [
-                AccessExpr::Subscript(Subscript::Slice {
-                    lower_bound: Some(first),
-                    upper_bound: Some(last),
-                    stride: None,
-                }),
-            ] => {
-                whole.of.element().ok_or_else(|| no_subscripts(&whole))?;
-                let first = self.expr(first).and_then(|first| self.position(first))?;
-                let last = self.expr(last).and_then(|last| self.position(last))?;
-                let elements = self.part(&whole.field(name), value)?;
-                Ok(changed_array(vec![whole, first, last, elements], Pattern::Array))
+            [AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None })] => {
+                let (elements, typmod) = (self.part(&whole.field(name), value)?, whole.typmod);
+                let first = lower_bound.as_ref().map_or_else(|| Ok(integer(1)), |first| self.bound(first))?;
+                let mut arguments = vec![whole, elements, first];
+                arguments.extend(upper_bound.as_ref().map(|last| self.bound(last)).transpose()?);
+                Ok(Expr { typmod, ..self.built_in("_assign_slice", arguments)? })
             }
             [AccessExpr::Subscript(_), ..] => {
-                Err(SqlError::unsupported("an assignment to a slice needs both bounds, and no field after them"))
+                Err(SqlError::unsupported("an assignment to a field of a slice is not supported"))
             }
             [other, ..] => Err(foreign_syntax(other)),
         }
+    }
+
+    fn bound(&mut self, written: &ast::Expr) -> Result<Expr> {
+        self.expr(written).and_then(|bound| self.position(bound))
+    }
+
+    fn assign_jsonb(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: &ast::Expr) -> Result<Expr> {
+        let mut steps = Vec::with_capacity(path.len());
+        for access in path {
+            let AccessExpr::Subscript(Subscript::Index { index }) = access else {
+                return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices or fields"));
+            };
+            let index = self.expr(index)?;
+            steps.push(self.json_subscript(index)?);
+        }
+        let value = self.part(&whole.field(name), value)?;
+        let is_array = steps.first().is_some_and(|first| first.of.is_integer());
+        let empty = self.implicit(literal(if is_array { "[]" } else { "{}" }), &Type::Jsonb)?;
+        let whole = Expr::new(Node::Choice(Choice::Coalesce, vec![whole, empty]), Type::Jsonb);
+        let texts = steps.into_iter().map(|step| self.convert(step, &Type::Text, None, Context::Explicit));
+        let path = Expr::new(Node::Array(texts.collect::<Result<_>>()?), Type::Text.array());
+        self.built_in("_assign_jsonb", vec![whole, path, value])
     }
 
     fn assign_field(
@@ -114,25 +126,4 @@ impl Binder<'_> {
         sets.extend((index == sets.len()).then_some(call));
         Ok(Expr::new(Node::Set(index), of))
     }
-}
-
-/// The call of `array_assign` for an array, its subscripts, and the new element or elements.
-fn changed_array(arguments: Vec<Expr>, new: Pattern) -> Expr {
-    let subscripts = std::iter::repeat_n(Pattern::Exact(Type::Int4), arguments.len() - 2);
-    let parameter = |of| Parameter { name: None, of, absent: Absent::Refused, is_variadic: false };
-    let function = Arc::new(Function {
-        name: "array_assign".to_owned(),
-        schema: None,
-        kind: Kind::Scalar,
-        parameters: [Pattern::Array].into_iter().chain(subscripts).chain([new]).map(parameter).collect(),
-        result: Pattern::Array,
-        result_name: None,
-        returns_set: false,
-        volatility: Volatility::Immutable,
-        is_extension: false,
-        implementation: Implementation::Kernel("array_assign"),
-        description: "",
-    });
-    let (of, typmod, places) = (arguments[0].of.clone(), arguments[0].typmod, (0..arguments.len()).collect());
-    Expr { typmod, ..Expr::new(Node::Call(Call { function, arguments, places, body: None }), of) }
 }

@@ -144,18 +144,22 @@ impl Binder<'_> {
         let index = self.expr(index)?;
         let value = if value.of == Type::Json { self.implicit(value, &Type::Jsonb)? } else { value };
         let (of, index) = match &value.of {
-            Type::Jsonb if index.of.is_integer() => (Type::Jsonb, index),
-            Type::Jsonb if is_allowed(&index.of, &Type::Text, Context::Implicit) => {
-                (Type::Jsonb, self.implicit(index, &Type::Text)?)
-            }
-            Type::Jsonb => {
-                let message = format!("subscript type {} is not supported", index.of);
-                return Err(SqlError::new(DATATYPE_MISMATCH, message).at(index.place));
-            }
+            Type::Jsonb => (Type::Jsonb, self.json_subscript(index)?),
             of if *of == NAME => (Type::Catalog(CatalogType::Char), self.position(index)?),
             of => (of.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
         };
         Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Subscript(Box::new([value, index])), of) })
+    }
+
+    pub(super) fn json_subscript(&mut self, index: Expr) -> Result<Expr> {
+        if index.of.is_integer() {
+            return Ok(index);
+        }
+        if !is_allowed(&index.of, &Type::Text, Context::Implicit) {
+            let message = format!("subscript type {} is not supported", index.of);
+            return Err(SqlError::new(DATATYPE_MISMATCH, message).at(index.place));
+        }
+        self.implicit(index, &Type::Text)
     }
 
     fn slice(&mut self, value: Expr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<Expr> {

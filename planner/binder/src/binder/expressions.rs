@@ -1,8 +1,10 @@
 //! Sends each form of expression to the module that binds it.
 
 use datafusion::sql::sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Syntax};
+use meridian_pgtypes::Shifting;
 use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_base::supervision::checkpoint;
+use meridian_proto::SqlType;
 
 use super::Binder;
 use super::clause::Clause;
@@ -105,8 +107,13 @@ impl Binder<'_> {
         match written {
             Syntax::AtTimeZone { timestamp, time_zone } => {
                 let zone = self.expr(time_zone)?;
-                let values = vec![self.abbreviated(&zone).unwrap_or(zone), self.expr(timestamp)?];
-                self.built_in("timezone", values)
+                let time = self.expr(timestamp)?;
+                let has_history =
+                    matches!(&zone.node, crate::tree::Node::Literal(Some(name)) if Shifting::find(name).is_some());
+                if has_history && !matches!(time.of.sql_type(None), SqlType::Time | SqlType::Packed(_)) {
+                    return self.built_in("_at_abbreviation", vec![zone, time]);
+                }
+                self.built_in("timezone", vec![self.abbreviated(&zone).unwrap_or(zone), time])
             }
             Syntax::Extract { field, expr, .. } => self.extract(field, expr),
             Syntax::Ceil { expr, field } if *field == WHOLE => self.of_operands("ceil", &[Some(expr)]),

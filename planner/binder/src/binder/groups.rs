@@ -1,13 +1,17 @@
 //! GROUP BY, and the check that a grouped query reads only what its groups determine.
 
+use std::collections::{BTreeSet, HashSet};
+
 use datafusion::sql::sqlparser::ast::{self, GroupByExpr};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::query_spellings::DISTINCT_SETS;
 use meridian_proto::sqlstate::{GROUPING_ERROR, PROGRAM_LIMIT_EXCEEDED, STATEMENT_TOO_COMPLEX, WINDOWING_ERROR};
 
 use super::Binder;
 use super::clause::Clause;
 use super::errors::foreign_syntax;
 use super::keyword_calls::keyword_of;
+use super::scope::Level;
 use crate::tree::{ColumnRef, Expr, Groups, Node, Query, Source};
 use crate::{Result, deeper};
 
@@ -26,10 +30,15 @@ impl Binder<'_> {
                 if items.is_empty() {
                     return Ok(());
                 }
-                for item in items {
+                let is_distinct = matches!(&items[0], ast::Expr::Identifier(mark) if mark.value == DISTINCT_SETS);
+                for item in &items[usize::from(is_distinct)..] {
                     let next = self.in_clause(Clause::GroupBy, |binder| binder.sets_of(item, &mut groups))?;
                     check_count(sets.len().saturating_mul(next.len()))?;
                     sets = sets.iter().flat_map(|set| next.iter().map(move |more| [&set[..], more].concat())).collect();
+                }
+                if is_distinct {
+                    let mut seen = HashSet::new();
+                    sets.retain(|set| seen.insert(set.iter().copied().collect::<BTreeSet<_>>()));
                 }
             }
             GroupByExpr::All(modifiers) if modifiers.is_empty() => {
@@ -125,7 +134,11 @@ impl Binder<'_> {
 
     /// Refuses columns that are neither grouped nor aggregated. Those that a primary key determines become keys.
     pub(super) fn check_groups(&mut self) -> Result<()> {
-        let query = &mut self.level().query;
+        let Level { query, has_varying_row, .. } = self.level();
+        // The row is compared within aggregates, which see a key's value also in the sets that lack the key.
+        if *has_varying_row && query.groups.as_ref().is_some_and(|groups| groups.sets.len() > 1) {
+            return Err(SqlError::unsupported("a hypothetical row of columns is not supported with grouping sets"));
+        }
         let is_grouping = |part: &Expr, depth| depth == 0 && matches!(part.node, Node::Grouping(_));
         let has_grouping = || query.targets.iter().any(|target| target.any(&mut { is_grouping }));
         if query.groups.is_none() && query.aggregates.is_empty() && query.having.is_none() && !has_grouping() {

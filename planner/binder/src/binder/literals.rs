@@ -3,6 +3,7 @@
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast::{self, Value};
 use meridian_hyperfunctions::numerics::narrowed;
+use meridian_pgtypes::{Shifting, with_fields};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::without_type;
@@ -125,7 +126,7 @@ impl Binder<'_> {
             _ => {
                 let digits = typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
                 let text = if let Some(Typmod::Modifier(modifier)) = typmod {
-                    meridian_pgtypes::builder::spelled_out(modifier, &text)
+                    with_fields(&text, modifier)
                 } else {
                     text.as_str().into()
                 };
@@ -157,7 +158,10 @@ impl Binder<'_> {
         if !is_word || Zone::parse(name).is_some() || time_at(&format!("{name} +00")).is_some() {
             return None;
         }
-        let east_ns = time_at(name)?.checked_mul(-1000)?;
+        let east_ns = match Shifting::find(name) {
+            Some(shifting) => i64::from(shifting.today_east_s) * 1_000_000_000,
+            None => time_at(name)?.checked_mul(-1000)?,
+        };
         Some(Expr::new(Node::Constant(ScalarValue::new_interval_mdn(0, 0, east_ns)), Type::Interval))
     }
 

@@ -12,8 +12,8 @@ use crate::registry::{self, Comparison};
 use crate::tree::{Call, Expr, Node};
 use crate::types::Type;
 
-/// Operators of PostgreSQL for types that we lack, or for forms of ours that are missing.
-const MISSING: [&str; 2] = ["@?", "@@"];
+/// The operator of text search, which we have only for JSON paths.
+const TEXT_SEARCH: &str = "@@";
 
 impl Binder<'_> {
     pub(super) fn binary(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Expr> {
@@ -170,7 +170,9 @@ fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, I
         Choice::One(candidate, instance) => Ok((candidate, instance)),
         // Any operator gives NULL for these.
         Choice::Several(mut several) if arguments.values.iter().all(Expr::is_null) => Ok(several.remove(0)),
-        _ if MISSING.contains(&symbol) => Err(SqlError::unsupported(format!("operator {symbol} is not supported"))),
+        _ if symbol == TEXT_SEARCH => {
+            Err(SqlError::unsupported(format!("operator {symbol} is not supported for texts")))
+        }
         choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several(_)))),
     }
 }

@@ -1,16 +1,17 @@
 //! ORDER BY, DISTINCT and LIMIT, and the names and numbers by which clauses refer to the select list.
 
-use datafusion::sql::sqlparser::ast::{self, LimitClause, OrderByKind, OrderBySort};
+use datafusion::sql::sqlparser::ast::{self, LimitClause, OrderByKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
-use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE};
 
 use super::Binder;
 use super::clause::Clause;
 use super::errors::{foreign_syntax, place_of, syntax};
 use super::literals::integer;
+use super::sort_keys::order_of;
 use crate::Result;
-use crate::tree::{Distinct, Expr, Node, Order};
+use crate::tree::{Distinct, Expr, Order};
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -112,14 +113,6 @@ impl Binder<'_> {
                 for key in keys {
                     sorted.extend((!sorted.contains(&key)).then_some(key));
                 }
-                let mut others = query.targets.iter().enumerate().filter(|(at, _)| !sorted.contains(at));
-                if others
-                    .any(|(_, target)| target.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Set(_))))
-                {
-                    return Err(SqlError::unsupported(
-                        "set-returning functions beside the keys of DISTINCT ON are not supported",
-                    ));
-                }
                 Distinct::On(sorted)
             }
         };
@@ -159,20 +152,4 @@ impl Binder<'_> {
         }
         self.argument_of(count, &Type::Int8, clause.name()).map(Some)
     }
-}
-
-fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
-    let is_descending = match &item.options.sort {
-        None | Some(OrderBySort::Asc) => false,
-        Some(OrderBySort::Desc) => true,
-        Some(OrderBySort::Using(operator)) => match operator.0.last().map(ToString::to_string).as_deref() {
-            Some("<") => false,
-            Some(">") => true,
-            _ => {
-                let message = format!("operator {operator} is not a valid ordering operator");
-                return Err(SqlError::new(WRONG_OBJECT_TYPE, message));
-            }
-        },
-    };
-    Ok(Order { by, is_descending, nulls_first: item.options.nulls_first.unwrap_or(is_descending) })
 }

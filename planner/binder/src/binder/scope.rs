@@ -26,6 +26,8 @@ pub(super) struct Level {
     pub within: Option<Within>,
     /// The conditional expression, such as CASE, around the expression at hand.
     pub conditional: Option<&'static str>,
+    /// Whether a hypothetical row, as in `rank(x) WITHIN GROUP`, reads columns of this query.
+    pub has_varying_row: bool,
     pub named_windows: Vec<(String, ast::WindowSpec)>,
     /// The CTE whose terms are being bound.
     pub recursion: Option<Recursion>,

@@ -11,7 +11,7 @@ use super::errors::place_of;
 use super::scope::Within;
 use crate::Result;
 use crate::casts::is_implicit;
-use crate::tree::{Aggregate, Expr, Frame, FrameBound, FrameUnits, Node, Order, Window};
+use crate::tree::{Aggregate, Exclusion, Expr, Frame, FrameBound, FrameUnits, Node, Order, Window};
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -46,13 +46,16 @@ impl Binder<'_> {
         if !spec.partition_by.is_empty() {
             return Err(refused(format!("cannot override PARTITION BY clause of window \"{name}\"")));
         }
-        if !spec.order_by.is_empty() && !base.order_by.is_empty() {
+        let has_order = |spec: &WindowSpec| !Exclusion::split(&spec.order_by).0.is_empty();
+        if has_order(spec) && has_order(&base) {
             return Err(refused(format!("cannot override ORDER BY clause of window \"{name}\"")));
         }
         if base.window_frame.is_some() && spec.window_frame.is_some() {
             return Err(refused(format!("cannot copy window \"{name}\" because it has a frame clause")));
         }
-        let order_by = if spec.order_by.is_empty() { base.order_by } else { spec.order_by.clone() };
+        // An exclusion stays behind the keys.
+        let [first, second] = if has_order(spec) { [spec, &base] } else { [&base, spec] };
+        let order_by = [first.order_by.as_slice(), &second.order_by].concat();
         Ok(WindowSpec { order_by, window_frame: spec.window_frame.clone().or(base.window_frame), ..base })
     }
 
@@ -74,9 +77,10 @@ impl Binder<'_> {
         let window = self.in_clause(Clause::WindowDefinition, |binder| {
             let key = |key| binder.expr(key).and_then(|key| binder.known(key));
             let partition = spec.partition_by.iter().map(key).collect::<Result<_>>()?;
-            let order = binder.orders(&spec.order_by)?;
+            let (keys, exclusion) = Exclusion::split(&spec.order_by);
+            let order = binder.orders(keys)?;
             let frame = spec.window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
-            Ok(Window { function, partition, order, frame })
+            Ok(Window { function, partition, order, frame: frame.map(|frame| Frame { exclusion, ..frame }) })
         })?;
         let all = &mut self.level().query.windows;
         let index = all.iter().position(|known| *known == window).unwrap_or(all.len());
@@ -113,7 +117,7 @@ impl Binder<'_> {
                 "frame starting from following row cannot end with current row"
             }
             (Following(_), Preceding(_) | CurrentRow) => "frame starting from following row cannot have preceding rows",
-            _ => return Ok(Frame { units, start, end }),
+            _ => return Ok(Frame { units, start, end, exclusion: None }),
         }))
     }
 

@@ -82,6 +82,7 @@ impl<'a> Printer<'a> {
                 FrameUnits::Groups => "GROUPS",
             };
             over += &format!(" {units} BETWEEN {} AND {}", self.bound(&frame.start), self.bound(&frame.end));
+            over.extend(frame.exclusion.map(|exclusion| format!(" EXCLUDE {}", exclusion.words())));
         }
         format!("{} OVER ({})", self.aggregate(&window.function), over.trim_start())
     }

@@ -148,7 +148,7 @@ specials! {
     Identity Add Subtract Multiply Divide Modulo Negate Absolute
     BitAnd BitOr BitXor ShiftLeft ShiftRight ConcatBytes
     Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
-    Padded WithTexts JoinArray Flatten Numbered TypeOf DatePart Extract
+    Padded WithTexts JoinArray Flatten Numbered Labels TypeOf DatePart Extract
     ToJson JsonArray JsonObject JsonRow RecordOfJson RecordsOfJson
     Series GapFill Locf Interpolate
     Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg

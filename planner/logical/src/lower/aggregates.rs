@@ -7,6 +7,7 @@ use datafusion::common::Column;
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
 use datafusion::logical_expr::{Expr, Operator, SortExpr, WindowFrame, WindowFunctionDefinition};
 use meridian_hyperfunctions::over_moving_frame;
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Kind, Special};
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::Type;
@@ -16,6 +17,7 @@ use super::keys::{Use, label, rank};
 use super::value::Typed;
 use super::verbatim::AGGREGATED;
 use super::{Lowering, Result, Value, lost};
+use crate::functions::frames::{OfFrame, over_frames};
 
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
@@ -39,6 +41,7 @@ pub(super) struct Over {
     pub partition: Vec<Expr>,
     pub order: Vec<SortExpr>,
     pub frame: WindowFrame,
+    pub exclusion: Option<tree::Exclusion>,
 }
 
 impl Lowering<'_> {
@@ -66,10 +69,16 @@ impl Lowering<'_> {
         }
         let value = match call.function.implementation {
             Implementation::Kernel(name) if call.function.kind == Kind::Window && clauses.over.is_some() => {
-                let constants = values.into_iter().map(|value| self.folded(value)).collect();
+                let constants: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+                if constants.iter().any(Value::is_null) {
+                    return Value::null(&aggregate.result.arrow(None));
+                }
                 self.emit_window(sink, name, constants, &clauses)?
             }
             Implementation::Kernel(name) if call.function.kind == Kind::OrderedSet && !clauses.order.is_empty() => {
+                if values.len() > 1 && matches!(values[0].element(), DataType::List(_)) {
+                    return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
+                }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
                 let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
@@ -158,6 +167,7 @@ impl Lowering<'_> {
             }
             Special::StringAgg => self.string_agg(sink, pair(values)?, clauses),
             Special::Lag | Special::Lead | Special::NthValue => self.other_row(sink, special, values, &clauses),
+
             _ => self.deviation(sink, special, values.remove(0), of, &clauses),
         }
     }
@@ -242,6 +252,10 @@ impl Lowering<'_> {
         let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
         let data_type = function.return_field(&fields)?.data_type().clone();
         if let Some(over) = &clauses.over {
+            if over.exclusion.is_some() {
+                let of = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
+                return Ok(self.add_framed(sink, of, values, data_type, clauses));
+            }
             if !over.frame.is_ever_expanding() {
                 function = over_moving_frame(&function);
             }
@@ -286,6 +300,23 @@ impl Lowering<'_> {
         };
         items.push(item);
         column
+    }
+
+    /// Adds a call of one of our own functions of frames, which gets FILTER and IGNORE NULLS as its last argument.
+    pub(super) fn add_framed(
+        &mut self,
+        sink: &mut Sink,
+        of: OfFrame,
+        mut values: Vec<Value>,
+        data_type: DataType,
+        clauses: &Clauses,
+    ) -> Value {
+        let is_there = clauses.ignores_nulls.then(|| values[0].expr.clone().is_not_null());
+        let counts = clauses.filter.clone().into_iter().chain(is_there).reduce(Expr::and);
+        values.push(counts.map_or_else(|| Value::constant(true), Value::flag));
+        let function = over_frames(of, clauses.over.as_ref().and_then(|over| over.exclusion), data_type.clone());
+        let clauses = Clauses { over: clauses.over.clone(), ..Clauses::default() };
+        self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, &clauses)
     }
 
     pub(super) fn add_window(

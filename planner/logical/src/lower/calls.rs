@@ -4,6 +4,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
+use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_binder::registry::{Absent, Handle, Implementation, Kind, Pattern, Special};
@@ -132,6 +133,9 @@ impl Lowering<'_> {
                 Special::Add | Special::Subtract | Special::Multiply | Special::Divide | Special::Modulo => {
                     self.arithmetic(op, left, right, result)
                 }
+                Special::Match | Special::NotMatch | Special::IMatch | Special::NotIMatch => {
+                    self.regular(op, padded(left, typed(0)), right)
+                }
                 _ if *result == Type::Bool => Ok(matched(op, padded(left, typed(0)), right)),
                 // A smallint is shifted as an integer, and keeps the low bits.
                 Special::ShiftLeft | Special::ShiftRight if *result == Type::Int2 => {
@@ -166,6 +170,11 @@ impl Lowering<'_> {
                 self.kernel("array_to_string", values)
             }
             Special::Flatten => self.flattened(values.remove(0)),
+            Special::Labels => {
+                let Type::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };
+                let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
+                Ok(Value::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
+            }
             Special::TypeOf => Ok(Value::constant(oid_of(typed(0).of))),
             Special::DatePart | Special::Extract => {
                 let [unit, time] = pair(values)?;
@@ -197,6 +206,19 @@ impl Lowering<'_> {
         }
     }
 
+    /// DataFusion's operator takes a constant pattern in the syntax of the `regex` crate, and may simplify it.
+    fn regular(&mut self, op: Operator, text: Value, pattern: Value) -> Result<Value> {
+        let (pattern, ignores_case) =
+            (self.folded(pattern), matches!(op, Operator::RegexIMatch | Operator::RegexNotIMatch));
+        let constant = pattern.literal().and_then(ScalarValue::try_as_str).flatten();
+        if let Some(pattern) = constant.and_then(|pattern| crate_pattern(pattern, ignores_case)) {
+            return Ok(Value::flag(binary_expr(text.expr, op, lit(pattern))));
+        }
+        let flags = Value::constant(if ignores_case { "i" } else { "" });
+        let found = self.kernel("regexp_like", vec![text, pattern, flags])?.expr;
+        Ok(Value::flag(if matches!(op, Operator::RegexMatch | Operator::RegexIMatch) { found } else { !found }))
+    }
+
     /// The elements of an array of any dimensions, in one.
     pub(super) fn flattened(&mut self, mut array: Value) -> Result<Value> {
         while matches!(array.element(), DataType::List(_)) {
@@ -212,16 +234,17 @@ impl Lowering<'_> {
         let offset = match name.as_deref() {
             _ if *of != Type::Timestamptz => None,
             Some("timezone") => Some((1, i64::MAX)),
-            Some("timezone_hour") => Some((3600, i64::MAX)),
-            Some("timezone_minute") => Some((60, 60)),
+            Some("timezone_hour" | "timezone_h") => Some((3600, i64::MAX)),
+            Some("timezone_minute" | "timezone_m") => Some((60, 60)),
             _ => None,
         };
         if let Some((seconds, modulus)) = offset {
             return self.once(time, |lowering, time| {
+                let is_finite = lowering.kernel("isfinite", vec![time.clone()])?.expr;
                 let local = lowering.in_zone(time.clone())?.arrow_cast(&DataType::Int64);
                 let east_us = local.with(Operator::Minus, time.arrow_cast(&DataType::Int64));
                 let units = east_us.with(Operator::Divide, Value::constant(seconds * 1_000_000_i64));
-                Ok(units.with(Operator::Modulo, Value::constant(modulus)))
+                Ok(units.with(Operator::Modulo, Value::constant(modulus)).when(is_finite, None))
             });
         }
         if *of != Type::Timestamptz || self.statement.environment.zone().is_none() || name.as_deref() == Some("epoch") {
@@ -269,10 +292,7 @@ fn binary_operator(special: Special) -> Option<Operator> {
 }
 
 fn matched(op: Operator, text: Value, pattern: Value) -> Value {
-    use Operator::{ILikeMatch, LikeMatch, NotILikeMatch, NotLikeMatch};
-    if !matches!(op, LikeMatch | NotLikeMatch | ILikeMatch | NotILikeMatch) {
-        return Value::flag(binary_expr(text.expr, op, pattern.expr));
-    }
+    use Operator::{ILikeMatch, NotILikeMatch, NotLikeMatch};
     let (negated, ignores_case) =
         (matches!(op, NotLikeMatch | NotILikeMatch), matches!(op, ILikeMatch | NotILikeMatch));
     Value::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, ignores_case)))

@@ -153,7 +153,11 @@ impl Lowering<'_> {
             }
         }
         match &parts[0].of {
-            Type::Jsonb => self.kernel("json_get", values),
+            Type::Jsonb => {
+                // A subscript is a step of a path, so `'1'` also finds an element and `1` a key.
+                let step = values.remove(1).arrow_cast(&DataType::Utf8);
+                self.kernel("jsonb_extract_path", vec![values.remove(0), step])
+            }
             Type::Catalog(CatalogType::Name) => self.kernel("substring", [values, vec![Value::constant(1)]].concat()),
             _ => self.kernel(if parts.len() == 2 { "array_subscript" } else { "array_range" }, values),
         }

@@ -30,7 +30,8 @@ impl Lowering<'_> {
             }
             _ => {}
         }
-        let over = Over { partition: Vec::new(), order: order.to_vec(), frame: WindowFrame::new(None) };
+        let over =
+            Over { partition: Vec::new(), order: order.to_vec(), frame: WindowFrame::new(None), exclusion: None };
         let (mut sink, clauses) = (Sink::default(), Clauses { over: Some(over), ..Clauses::default() });
         let mut number = |name| {
             Ok::<_, SqlError>(

@@ -59,9 +59,10 @@ impl Lowering<'_> {
         keys: &[Value],
         keeps_keys: bool,
     ) -> Result<(Rows, Vec<SortExpr>)> {
-        let (mut plan, mut values, order) = match postponed(query) {
-            true => self.keys_first(plan, query, keys)?,
-            false => self.targets_first(plan, query, keys, keeps_keys)?,
+        let (mut plan, mut values, order) = match &query.distinct {
+            Some(Distinct::On(on)) if has_late_sets(query, on) => self.distinct_first(plan, query, keys, on)?,
+            _ if postponed(query) => self.keys_first(plan, query, keys)?,
+            _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
@@ -133,6 +134,30 @@ impl Lowering<'_> {
         Ok((plan, values, order))
     }
 
+    /// DISTINCT ON keeps the columns of its input, from which the sets are then computed.
+    fn distinct_first(
+        &mut self,
+        plan: LogicalPlan,
+        query: &Query,
+        keys: &[Value],
+        on: &[usize],
+    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+        let inputs = self.columns_of(&Arc::clone(plan.schema()));
+        let early = |(position, target): (usize, &tree::Expr)| {
+            if has_set(target) { Ok(Value::constant(true)) } else { self.target(query, position, keys) }
+        };
+        let values = query.targets.iter().enumerate().map(early).collect::<Result<_>>()?;
+        let Rows { plan, columns } = self.extend(plan, "column", values)?;
+        let Rows { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
+        let sort = |order: &Order<usize>| self.sort(columns[order.by].clone(), &query.targets[order.by].of, order);
+        let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
+        let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
+        for position in (0..query.targets.len()).filter(|position| has_set(&query.targets[*position])) {
+            columns[position] = self.target(query, position, keys)?;
+        }
+        Ok((plan, columns, order))
+    }
+
     /// The result is sorted by the keys if the query has an order.
     fn distinct_on(
         &mut self,
@@ -171,6 +196,12 @@ impl Lowering<'_> {
             columns,
         })
     }
+}
+
+/// Whether the sets come after DISTINCT ON. They do if the query is sorted, and no key has one.
+fn has_late_sets(query: &Query, on: &[usize]) -> bool {
+    let mut keys = query.order.iter().map(|order| &order.by).chain(on);
+    !query.order.is_empty() && query.targets.iter().any(has_set) && !keys.any(|key| has_set(&query.targets[*key]))
 }
 
 /// Whether the select list is computed after the sort.

@@ -22,8 +22,13 @@ use super::aggregates::{Clauses, Over, Sink};
 use super::keys::Use;
 use super::numbers::as_decimals;
 use super::{Lowering, Result, Value, lost};
+use crate::functions::frames::OfFrame;
 use crate::functions::shift::shift;
 use crate::rules::sorted_inputs::keep_order;
+
+/// DataFusion's kernels that pick a row of the frame, and ours for a frame with an exclusion.
+const OF_FRAMES: [(&str, OfFrame); 3] =
+    [("first_value", OfFrame::Nth), ("nth_value", OfFrame::Nth), ("last_value", OfFrame::Last)];
 
 impl Lowering<'_> {
     pub(super) fn windows(&mut self, plan: LogicalPlan, query: &Query) -> Result<LogicalPlan> {
@@ -65,7 +70,7 @@ impl Lowering<'_> {
             Some(frame) if frame.units != FrameUnits::Range || !order.is_empty() => self.frame_of(frame, offsets)?,
             _ => WindowFrame::new((!order.is_empty()).then_some(false)),
         };
-        Ok(Over { partition, order, frame })
+        Ok(Over { partition, order, frame, exclusion: window.frame.as_ref().and_then(|frame| frame.exclusion) })
     }
 
     /// A sort key and its offsets in the types that DataFusion adds.
@@ -130,7 +135,8 @@ impl Lowering<'_> {
             other => other.clone(),
         };
         let refused = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
-        match (units, length(value) < length(&zero)) {
+        let is_nan = matches!(value, ScalarValue::Float64(Some(offset)) if offset.is_nan());
+        match (units, is_nan || length(value) < length(&zero)) {
             _ if value.is_null() => {
                 Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("frame {side} offset must not be null")))
             }
@@ -162,7 +168,10 @@ impl Lowering<'_> {
                     INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                     "argument of nth_value must be greater than zero",
                 )),
-                None => Err(SqlError::unsupported("the position of nth_value must be a constant")),
+                None => {
+                    let data_type = value.data_type.clone();
+                    Ok(self.add_framed(sink, OfFrame::Nth, vec![value, place], data_type, clauses))
+                }
             };
         }
         let mut shifted = |lowering: &mut Self, value: Value| match place.literal() {
@@ -188,9 +197,16 @@ impl Lowering<'_> {
         &mut self,
         sink: &mut Sink,
         name: &str,
-        values: Vec<Value>,
+        mut values: Vec<Value>,
         clauses: &Clauses,
     ) -> Result<Value> {
+        let is_excluding = clauses.over.as_ref().is_some_and(|over| over.exclusion.is_some());
+        // The other kernels ignore their frames.
+        if let Some((_, of)) = OF_FRAMES.into_iter().find(|(kernel, _)| is_excluding && *kernel == name) {
+            values.resize(2, Value::constant(1_i64));
+            let data_type = values[0].data_type.clone();
+            return Ok(self.add_framed(sink, of, values, data_type, clauses));
+        }
         let function = self.statement.base.window_functions().get(name).cloned().ok_or_else(|| lost(name))?;
         self.window_call(sink, function, values, clauses)
     }

@@ -29,7 +29,7 @@ fn shows_order(expr: &Expr) -> bool {
         Expr::AggregateFunction(call) => {
             call.params.order_by.is_empty() && matches!(call.func.name(), "array_agg" | "string_agg")
         }
-        Expr::WindowFunction(call) => call.params.order_by.is_empty() && call.params.partition_by.is_empty(),
+        Expr::WindowFunction(call) => call.params.order_by.is_empty(),
         _ => false,
     }
 }

@@ -9,6 +9,7 @@ use meridian_proto::zone::TimeZone;
 use super::Fault;
 use super::tokens::{Kind, Token};
 use super::words::{self, Label, Word};
+use crate::abbreviations::Shifting;
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 use crate::date_style::DateOrder;
 use crate::format::Format;
@@ -33,6 +34,7 @@ pub(super) enum Zone {
     /// Seconds east of UTC.
     Offset(i32),
     Named(TimeZone),
+    Shifting(Shifting),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -413,7 +415,8 @@ impl Decoder<'_> {
 
     fn word(&mut self, place: usize, text: &str) -> Result<u32, Fault> {
         if let Some(east_s) = crate::abbreviations::offset_of(text) {
-            self.fields.zone = Some(Zone::Offset(east_s));
+            let shifting = Shifting::find(text).filter(|_| !self.is_time);
+            self.fields.zone = Some(shifting.map_or(Zone::Offset(east_s), Zone::Shifting));
             return Ok(part::ZONE);
         }
         let Some(word) = words::date_word(text) else {
@@ -621,6 +624,7 @@ impl Fields {
     pub(super) fn offset_s(&self, local_us: i64, session: &TimeZone) -> i32 {
         let zone = match &self.zone {
             Some(Zone::Offset(east_s)) => return *east_s,
+            Some(Zone::Shifting(zone)) => return zone.offset_s_at_local(local_us.div_euclid(US_PER_SECOND)),
             Some(Zone::Named(zone)) => zone,
             None => session,
         };

@@ -3,7 +3,10 @@
 //!
 //! The tokens are read from last to first, so that a number's unit is known before the number.
 
+use std::borrow::Cow;
+
 use arrow::datatypes::IntervalMonthDayNano;
+use meridian_proto::modifier::{Fields, Modifier};
 use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 
 use super::fields::Clock;
@@ -23,6 +26,24 @@ pub fn parse_interval(text: &str) -> Result<IntervalMonthDayNano, ValueError> {
     }
     let parts = result.map_err(|fault| fault.into_error("interval", input))?;
     parts.finish().ok_or_else(|| ValueError::new(DATETIME_FIELD_OVERFLOW, "interval out of range"))
+}
+
+/// Spells out what the fields of a type such as `interval minute to second` say about a literal. They give a last
+/// number its unit, and may make `2:03` minutes and seconds.
+#[must_use]
+pub fn with_fields(text: &str, modifier: Modifier) -> Cow<'_, str> {
+    let Modifier::Interval { fields: Some(fields), .. } = modifier else { return text.into() };
+    let mut words: Vec<Cow<str>> = text.split_whitespace().map(Cow::Borrowed).collect();
+    let is_short_clock = |word: &&mut Cow<str>| word.matches(':').count() == 1 && !word.contains('.');
+    if fields == Fields::MinuteToSecond && !text.trim_start().starts_with('P') {
+        for clock in words.iter_mut().filter(is_short_clock) {
+            let sign = usize::from(clock.starts_with(['+', '-']));
+            clock.to_mut().insert_str(sign, "0:");
+        }
+    }
+    let last = words.pop().unwrap_or_default();
+    words.push(modifier.with_unit(&last).into_owned().into());
+    words.join(" ").into()
 }
 
 /// The bit of a unit, for noting which units were given. None may occur twice.

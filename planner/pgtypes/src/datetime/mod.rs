@@ -17,7 +17,8 @@ mod styled;
 mod write;
 
 pub(crate) use fast::DayCache;
-pub use interval::parse_interval;
+pub use interval::{parse_interval, with_fields};
+
 pub(crate) use read::{parse_date, parse_time, parse_timestamp, parse_timestamptz, parse_timetz};
 pub(crate) use write::{
     RecentHour, interval_us, write_date, write_interval, write_offset, write_timestamp, write_timestamptz,

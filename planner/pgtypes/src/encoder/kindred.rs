@@ -95,7 +95,7 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
         SqlType::Timestamp => Column::Timestamp(timestamps(array)?, RecentHour::new(format.date_style)),
         SqlType::Date => Column::Date(dates(array)?, format.date_style),
         SqlType::Time => Column::Time(times(array)?),
-        SqlType::Interval => Column::Interval(intervals(array)?),
+        SqlType::Interval => Column::Interval(intervals(array)?, format.interval_style),
         SqlType::Uuid => match array.data_type() {
             DataType::FixedSizeBinary(16) => Column::Uuid(array.as_fixed_size_binary().clone()),
             _ => return None,

@@ -25,6 +25,7 @@ use crate::calendar::{DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIME
 use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, Format};
+use crate::interval_style::IntervalStyle;
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
 use crate::types::{network, range as ranges, record};
 
@@ -69,7 +70,7 @@ pub(crate) enum Column {
     Timestamp(TimestampMicrosecondArray, RecentHour),
     Date(Date32Array, DateStyle),
     Time(Time64MicrosecondArray),
-    Interval(IntervalMonthDayNanoArray),
+    Interval(IntervalMonthDayNanoArray, IntervalStyle),
     Uuid(FixedSizeBinaryArray),
     Bytea(BinaryArray, ByteaOutput),
     /// inet, or with the flag cidr.
@@ -146,7 +147,10 @@ impl Encoder {
             Column::Timestamp(values, recent) => datetime::write_timestamp(values.value(row), recent, out),
             Column::Date(values, style) => datetime::write_date(values.value(row), *style, out),
             Column::Time(values) => datetime::write_time(values.value(row), out),
-            Column::Interval(values) => datetime::write_interval(values.value(row), out),
+            Column::Interval(values, style) => match style.text(values.value(row)) {
+                Some(text) => out.put_slice(text.as_bytes()),
+                None => datetime::write_interval(values.value(row), out),
+            },
             Column::Uuid(values) => uuid::write(values.value(row), out),
             Column::Bytea(values, output) => bytea::write(values.value(row), *output, out),
             Column::Network(values, is_cidr) => {
@@ -201,7 +205,7 @@ impl Encoder {
                 days => days.saturating_sub(POSTGRES_EPOCH_DAYS),
             }),
             Column::Time(values) => out.put_i64(values.value(row)),
-            Column::Interval(values) => {
+            Column::Interval(values, _) => {
                 let value = values.value(row);
                 out.put_i64(datetime::interval_us(value));
                 out.put_i32(value.days);

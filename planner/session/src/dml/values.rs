@@ -9,8 +9,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use meridian_pgtypes::builder::spelled_out;
-use meridian_pgtypes::{ColumnBuilder, Format};
+use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::{needs_type, without_type};
 use meridian_planner_binder::binder::Clause;
@@ -149,7 +148,7 @@ impl Cells<'_> {
         match cell {
             Cell::Text(text) | Cell::Number(text) => {
                 let text = self.values.text(text);
-                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| spelled_out(modifier, text));
+                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| with_fields(text, modifier));
                 builder.push_text(text.as_bytes(), &self.format)?;
             }
             Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,

@@ -320,6 +320,6 @@ fn jsonb_is_looked_into() {
         "[1, {\"b\": \"x\"}, 2.50]|[1, {\"b\": \"x\"}, 2.50]|NULL",
     );
     check(&format!("{json} -> 'a' -> 2, {json} #> '{{a,1,b}}', {json} #>> '{{a,1,b}}'"), "2.50|\"x\"|x");
-    fails(&format!("{json} @? '$.a'"), "0A000", "operator @? is not supported");
+    check(&format!("{json} @? '$.a', {json} @? '$.c'"), "t|f");
     fails("'a'::text -> 'b'", "42883", "operator does not exist: text -> unknown");
 }

@@ -1,0 +1,24 @@
+//! The direction of a sort key, and the place of its NULLs.
+
+use datafusion::sql::sqlparser::ast::{self, OrderBySort};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+
+use crate::Result;
+use crate::tree::Order;
+
+pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
+    let is_descending = match &item.options.sort {
+        None | Some(OrderBySort::Asc) => false,
+        Some(OrderBySort::Desc) => true,
+        Some(OrderBySort::Using(operator)) => match operator.0.last().map(ToString::to_string).as_deref() {
+            Some("<") => false,
+            Some(">") => true,
+            _ => {
+                let message = format!("operator {operator} is not a valid ordering operator");
+                return Err(SqlError::new(WRONG_OBJECT_TYPE, message));
+            }
+        },
+    };
+    Ok(Order { by, is_descending, nulls_first: item.options.nulls_first.unwrap_or(is_descending) })
+}

@@ -1,0 +1,177 @@
+//! Forms of queries that sqlparser lacks. Their tokens become forms that it has, with marks for the
+//! binder. A tree with such marks can be printed and parsed again, as views are.
+
+use datafusion::sql::sqlparser::ast::{Expr, Ident, OrderByExpr, WindowSpec};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::spellings::{is, keyword};
+
+/// The first item of GROUP BY DISTINCT.
+pub const DISTINCT_SETS: &str = "meridian.distinct";
+/// The start of the last sort key of a window with EXCLUDE. The clause's words follow.
+const EXCLUDE: &str = "meridian.exclude ";
+
+/// The rows that EXCLUDE takes out of a window's frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Exclusion {
+    CurrentRow,
+    Group,
+    Ties,
+}
+
+impl Exclusion {
+    #[must_use]
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::CurrentRow => "CURRENT ROW",
+            Self::Group => "GROUP",
+            Self::Ties => "TIES",
+        }
+    }
+
+    /// Gives a window that is about to be printed its clause in place of the mark.
+    pub(crate) fn spell_out(window: &mut WindowSpec) {
+        let (_, Some(exclusion)) = Self::split(&window.order_by) else { return };
+        window.order_by.pop();
+        // A name without quotes is printed as it is.
+        let window_name = Some(Ident::new(format!("{window} EXCLUDE {}", exclusion.words())));
+        *window = WindowSpec { window_name, partition_by: Vec::new(), order_by: Vec::new(), window_frame: None };
+    }
+
+    /// The real sort keys of a window, and its exclusion.
+    #[must_use]
+    pub fn split(order: &[OrderByExpr]) -> (&[OrderByExpr], Option<Self>) {
+        let [keys @ .., OrderByExpr { expr: Expr::Identifier(mark), .. }] = order else { return (order, None) };
+        let is_marked = |of: &Self| mark.value.strip_prefix(EXCLUDE) == Some(of.words());
+        let found = [Self::CurrentRow, Self::Group, Self::Ties].into_iter().find(is_marked);
+        (if found.is_some() { keys } else { order }, found)
+    }
+}
+
+pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    use Keyword::{ALL, AND, BETWEEN, BY, DISTINCT, FOLLOWING, GROUP, GROUPING, PRECEDING, ROW, SETS};
+    let mut at = 0;
+    while at < tokens.len() {
+        match words(&tokens, at) {
+            [PRECEDING | FOLLOWING | ROW, Keyword::EXCLUDE, _] => exclusion_to_key(&mut tokens, at + 1),
+            [BETWEEN | AND | Keyword::RANGE | Keyword::ROWS | Keyword::GROUPS, ..] => wrap_offset(&mut tokens, at + 1),
+            [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
+            [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
+            [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
+            [Keyword::SUBSTRING, ..] if is(&tokens, at + 1, &Token::LParen) => similar_to_from(&mut tokens, at + 2),
+            _ => {}
+        }
+        at += 1;
+    }
+    tokens
+}
+
+pub(crate) fn words(tokens: &[TokenWithSpan], at: usize) -> [Keyword; 3] {
+    [0, 1, 2].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword))
+}
+
+fn mark(name: &str) -> Token {
+    Token::make_word(name, Some('"'))
+}
+
+fn replace(tokens: &mut Vec<TokenWithSpan>, old: std::ops::Range<usize>, new: impl IntoIterator<Item = Token>) {
+    let span = tokens[old.start].span;
+    tokens.splice(old, new.into_iter().map(|token| TokenWithSpan::new(token, span)));
+}
+
+/// The positions among `places` that lie outside of inner parentheses and brackets, up to the end of the outer ones.
+/// Of each inner pair, the first that is met is included.
+fn outermost(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, is_backward: bool) -> Vec<usize> {
+    let (mut depth, mut found) = (0, Vec::new());
+    for at in places {
+        found.extend((depth == 0).then_some(at));
+        depth += match tokens[at].token {
+            Token::LParen | Token::LBracket => 1 - 2 * i32::from(is_backward),
+            Token::RParen | Token::RBracket => 2 * i32::from(is_backward) - 1,
+            _ => 0,
+        };
+        if depth < 0 {
+            break;
+        }
+    }
+    found
+}
+
+fn level_from(tokens: &[TokenWithSpan], start: usize) -> Vec<usize> {
+    outermost(tokens, start..tokens.len(), false)
+}
+
+/// Turns `ORDER BY a ROWS ... EXCLUDE TIES` into `ORDER BY a, mark ROWS ...`.
+fn exclusion_to_key(tokens: &mut Vec<TokenWithSpan>, exclude: usize) {
+    let (exclusion, end) = match words(tokens, exclude + 1) {
+        [Keyword::CURRENT, Keyword::ROW, _] => (Some(Exclusion::CurrentRow), exclude + 3),
+        [Keyword::GROUP, ..] => (Some(Exclusion::Group), exclude + 2),
+        [Keyword::TIES, ..] => (Some(Exclusion::Ties), exclude + 2),
+        [Keyword::NO, ..] if is_word(tokens, exclude + 2, "others") => (None, exclude + 3),
+        _ => return,
+    };
+    let window = outermost(tokens, (0..exclude).rev(), true);
+    let is_units = |at: &&usize| matches!(keyword(&tokens[**at]), Keyword::ROWS | Keyword::RANGE | Keyword::GROUPS);
+    let Some(&units) = window.iter().find(is_units).filter(|_| is(tokens, end, &Token::RParen)) else { return };
+    let has_order = window.iter().any(|at| keyword(&tokens[*at]) == Keyword::ORDER);
+    tokens.drain(exclude..end);
+    if let Some(exclusion) = exclusion {
+        let before = if has_order { vec![Token::Comma] } else { ["ORDER", "BY"].map(Token::make_keyword).into() };
+        replace(tokens, units..units, before.into_iter().chain([mark(&format!("{EXCLUDE}{}", exclusion.words()))]));
+    }
+}
+
+pub(crate) fn is_word(tokens: &[TokenWithSpan], at: usize, wanted: &str) -> bool {
+    matches!(tokens.get(at).map(|token| &token.token),
+        Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(wanted))
+}
+
+/// Turns `'1 day'::interval PRECEDING` into `('1 day')::interval PRECEDING`. sqlparser ends an offset at a quoted text.
+fn wrap_offset(tokens: &mut Vec<TokenWithSpan>, at: usize) {
+    /// Most tokens between an offset's text and its direction, as in `::interval day to second(3) * 2`.
+    const TOKENS_MAX: usize = 12;
+    let is_direction = |word: &TokenWithSpan| matches!(keyword(word), Keyword::PRECEDING | Keyword::FOLLOWING);
+    if is(tokens, at + 1, &Token::DoubleColon)
+        && matches!(tokens[at].token, Token::SingleQuotedString(_))
+        && tokens[at..].iter().take(TOKENS_MAX).any(is_direction)
+    {
+        replace(tokens, at + 1..at + 1, [Token::RParen]);
+        replace(tokens, at..at, [Token::LParen]);
+    }
+}
+
+/// GROUPING SETS within GROUPING SETS stands for its items.
+fn flatten_sets(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let is_inner = |tokens: &[TokenWithSpan], at: usize| {
+        matches!(words(tokens, at), [Keyword::GROUPING, Keyword::SETS, _]) && is(tokens, at + 2, &Token::LParen)
+    };
+    while let Some(inner) = level_from(tokens, open + 1).into_iter().find(|at| is_inner(tokens, *at))
+        && let Some(close) = level_from(tokens, inner + 3).pop()
+    {
+        meridian_planner_base::supervision::checkpoint();
+        tokens.remove(close);
+        tokens.drain(inner..inner + 3);
+    }
+}
+
+/// Whether an item of GROUP BY begins here. ALL alone means all columns without aggregates.
+fn begins_item(tokens: &[TokenWithSpan], at: usize) -> bool {
+    use Keyword::{
+        EXCEPT, FETCH, FOR, HAVING, INTERSECT, LIMIT, OFFSET, ON, ORDER, QUALIFY, RETURNING, UNION, WINDOW, WITH,
+    };
+    let clauses =
+        [EXCEPT, FETCH, FOR, HAVING, INTERSECT, LIMIT, OFFSET, ON, ORDER, QUALIFY, RETURNING, UNION, WINDOW, WITH];
+    tokens.get(at).is_some_and(|next| next.token != Token::RParen && !clauses.contains(&keyword(next)))
+}
+
+/// Turns `substring(a SIMILAR b ESCAPE c)` into `substring(a FROM b FOR c)`.
+fn similar_to_from(tokens: &mut [TokenWithSpan], start: usize) {
+    let level = level_from(tokens, start);
+    let find = |word: Keyword| level.iter().copied().find(|at| keyword(&tokens[*at]) == word);
+    if let Some((similar, escape)) = find(Keyword::SIMILAR).zip(find(Keyword::ESCAPE))
+        && words(tokens, similar)[1] != Keyword::TO
+    {
+        (tokens[similar].token, tokens[escape].token) = (Token::make_keyword("FROM"), Token::make_keyword("FOR"));
+    }
+}

@@ -1,0 +1,65 @@
+//! Forms of PostgreSQL that the parser does not know. An error at one of them names the form, and blames no user.
+
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::query_spellings::{is_word, words};
+use crate::spellings::{is, keyword};
+
+/// The words after CREATE [OR REPLACE] for objects that Meridian lacks.
+const OBJECTS: [&str; 12] = [
+    "aggregate",
+    "cast",
+    "conversion",
+    "event",
+    "language",
+    "publication",
+    "recursive",
+    "rule",
+    "statistics",
+    "subscription",
+    "text",
+    "transform",
+];
+
+/// The form that begins at the token where the parser has failed.
+pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String> {
+    let before = |back: usize| at.checked_sub(back).map_or(Keyword::NoKeyword, |at| keyword(&tokens[at]));
+    let is_after = |token: &Token| at > 0 && is(tokens, at - 1, token);
+    let has = |word: Keyword| tokens[..at].iter().any(|token| keyword(token) == word);
+    if matches!(before(1), Keyword::CREATE | Keyword::REPLACE)
+        && let Some(object) = OBJECTS.into_iter().find(|object| is_word(tokens, at, object))
+    {
+        let rest = [("event", " TRIGGER"), ("recursive", " VIEW"), ("text", " SEARCH")];
+        let rest = rest.into_iter().find(|(first, _)| *first == object).map_or("", |(_, rest)| rest);
+        return Some(format!("CREATE {}{rest}", object.to_ascii_uppercase()));
+    }
+    let is_after_cte = is_after(&Token::RParen) && has(Keyword::RECURSIVE);
+    let is_listed = |token: &&TokenWithSpan| matches!(token.token, Token::Word(_) | Token::Comma | Token::Period);
+    let is_in_columns =
+        tokens[..at].iter().rev().find(|token| !is_listed(token)).is_some_and(|open| open.token == Token::LParen);
+    let form = match (&tokens[at].token, words(tokens, at)) {
+        (_, [Keyword::SEARCH, ..]) if is_after_cte => "SEARCH in a recursive query",
+        (_, [Keyword::CYCLE, ..]) if is_after_cte => "CYCLE in a recursive query",
+        (Token::Ampersand, _) if at > 0 && is_word(tokens, at - 1, "u") => "an identifier with Unicode escapes",
+        _ if (at.saturating_sub(1)..=at).any(|at| is_word(tokens, at, "uescape")) => "UESCAPE",
+        (Token::LParen, _) if matches!(before(1), Keyword::FIRST | Keyword::NEXT) && before(2) == Keyword::FETCH => {
+            "an expression in FETCH FIRST"
+        }
+        (Token::LBracket, _) if is_in_columns && has(Keyword::INSERT) => "a subscript in the columns of INSERT",
+        (Token::LBracket, _) if is_in_columns && has(Keyword::SET) => "a subscript in a list of columns after SET",
+        (Token::LParen, _)
+            if matches!([3, 2, 1].map(before), [Keyword::DELETE, Keyword::SET, Keyword::NULL | Keyword::DEFAULT]) =>
+        {
+            "a list of columns after SET NULL or SET DEFAULT"
+        }
+        (Token::LParen, _)
+            if before(1) == Keyword::AS && at > 1 && is(tokens, at - 2, &Token::RParen) && has(Keyword::FROM) =>
+        {
+            "a column definition list without an alias"
+        }
+        (Token::Mul, _) if before(2) == Keyword::FROM => "a star after the name of a table",
+        _ => return None,
+    };
+    Some(form.to_owned())
+}
