@@ -11,13 +11,17 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Kind, Special};
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::Type;
+use meridian_proto::packed::Packed;
 
 use super::calls::pair;
-use super::keys::{Use, label, rank};
+use super::keys::Use;
 use super::value::Typed;
 use super::verbatim::AGGREGATED;
 use super::{Lowering, Result, Value, lost};
 use crate::functions::frames::{OfFrame, over_frames};
+
+/// The kernels that return the value of the row with the least key, and that with the greatest.
+const ENDS: [&str; 2] = ["first", "last"];
 
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
@@ -81,7 +85,20 @@ impl Lowering<'_> {
                 }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
+                let of = &aggregate.order[0].by.of;
+                if matches!(of.innermost(), Type::Record(_)) {
+                    return Err(SqlError::unsupported(format!("{name} of composite values is not supported")));
+                }
+                (values[0], clauses) = self.ranked(values[0].clone(), of, clauses)?;
                 let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+                let picked = self.emit(sink, name, values, &clauses)?;
+                self.labels(picked, &aggregate.result)?
+            }
+            Implementation::Kernel(name) if ENDS.contains(&name) => {
+                let of = &call.arguments[1].of;
+                if matches!(of.innermost(), Type::Enum(_) | Type::Record(_)) || has_keyed_elements(of) {
+                    values[1] = self.key(values[1].clone(), of, Use::Order)?;
+                }
                 self.emit(sink, name, values, &clauses)?
             }
             Implementation::Kernel(name) => self.emit(sink, name, values, &clauses)?,
@@ -127,14 +144,10 @@ impl Lowering<'_> {
                 self.emit(sink, "sum", vec![values.remove(0).arrow_cast(&DataType::Decimal128(28, 0))], &clauses)
             }
             Special::Sum => self.emit(sink, "sum", values, &clauses),
-            Special::Min | Special::Max => {
-                let name = if special == Special::Min { "min" } else { "max" };
-                let Type::Enum(of) = of else { return self.emit(sink, name, values, &clauses) };
-                Ok(label(self.emit(sink, name, vec![rank(values.remove(0), of)], &clauses)?, of))
-            }
-            Special::ArrayAgg => self.gather(sink, values.remove(0), clauses),
+            Special::Min | Special::Max => self.extreme(sink, special == Special::Min, values.remove(0), of, clauses),
+            Special::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
             Special::JsonAgg if aggregate.result == Type::Json => {
-                let array = self.gather(sink, values.remove(0), clauses)?;
+                let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
             }
             Special::JsonObjectAgg if aggregate.result == Type::Json => {
@@ -146,7 +159,7 @@ impl Lowering<'_> {
                 self.object_of_lists(lists, AGGREGATED)
             }
             Special::JsonAgg => {
-                let array = self.gather(sink, values.remove(0), clauses)?;
+                let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.json_of(array, Typed { of: &of.clone().array(), typmod: arguments[0].typmod })
             }
             Special::JsonObjectAgg => {
@@ -170,6 +183,34 @@ impl Lowering<'_> {
 
             _ => self.deviation(sink, special, values.remove(0), of, &clauses),
         }
+    }
+
+    fn extreme(&mut self, sink: &mut Sink, is_min: bool, value: Value, of: &Type, clauses: Clauses) -> Result<Value> {
+        if has_keyed_elements(of) {
+            let key = self.key(value.clone(), of, Use::Order)?;
+            let clauses = Clauses { is_distinct: false, order: Vec::new(), ..clauses };
+            return self.emit(sink, ENDS[usize::from(!is_min)], vec![value, key], &clauses);
+        }
+        let (ranks, clauses) = self.ranked(value, of, clauses)?;
+        let extreme = self.emit(sink, if is_min { "min" } else { "max" }, vec![ranks], &clauses)?;
+        self.labels(extreme, of)
+    }
+
+    /// An argument that its aggregate sorts by itself, with enums as their positions. The clauses sort by those, too.
+    fn ranked(&mut self, value: Value, of: &Type, mut clauses: Clauses) -> Result<(Value, Clauses)> {
+        let ranks = self.ranks(value.clone(), of)?;
+        clauses.order.iter_mut().filter(|sort| sort.expr == value.expr).for_each(|sort| sort.expr = ranks.expr.clone());
+        Ok((ranks, clauses))
+    }
+
+    /// Like [`Self::gather`], for values that may be enums.
+    fn gather_typed(&mut self, sink: &mut Sink, value: Value, of: &Type, clauses: Clauses) -> Result<Value> {
+        if !clauses.is_distinct {
+            return self.gather(sink, value, clauses);
+        }
+        let (ranks, clauses) = self.ranked(value, of, clauses)?;
+        let gathered = self.gather(sink, ranks, clauses)?;
+        self.labels(gathered, &of.clone().array())
     }
 
     /// An array is kept as bytes, since DataFusion charges each value that it keeps with the whole batch.
@@ -345,4 +386,10 @@ impl Lowering<'_> {
         sink.calls.push(item);
         column
     }
+}
+
+/// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.
+fn has_keyed_elements(of: &Type) -> bool {
+    use Type::{Interval, Json, Jsonb, Record};
+    matches!(of.element(), Some(Interval | Json | Jsonb | Record(_) | Type::Packed(Packed::NumRange)))
 }

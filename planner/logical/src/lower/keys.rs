@@ -72,6 +72,26 @@ impl Lowering<'_> {
         }
     }
 
+    /// The value with the position of each enum label in its place, also within arrays.
+    pub(super) fn ranks(&mut self, value: Value, of: &Type) -> Result<Value> {
+        self.map_enums(value, of, rank)
+    }
+
+    /// The reverse of [`Self::ranks`].
+    pub(super) fn labels(&mut self, ranks: Value, of: &Type) -> Result<Value> {
+        self.map_enums(ranks, of, label)
+    }
+
+    fn map_enums(&mut self, value: Value, of: &Type, map: fn(Value, &EnumType) -> Value) -> Result<Value> {
+        match (of.element(), of.innermost()) {
+            (Some(element), Type::Enum(_)) => {
+                self.each(value, |lowering, value| lowering.map_enums(value, element, map))
+            }
+            (None, Type::Enum(of)) => Ok(map(value, of)),
+            _ => Ok(value),
+        }
+    }
+
     /// A byte string that sorts as the value does.
     pub(super) fn bytes_of(&mut self, value: Value) -> Result<Value> {
         self.once(value, |lowering, value| {
