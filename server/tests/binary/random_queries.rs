@@ -1,130 +1,289 @@
-//! Random queries, answered by Meridian and by PostgreSQL 15 over the same rows. A difference is made as small as it
-//! stays one, and printed as a statement over the tables of `tables`. Once mended, it becomes a line of `cases.sql`.
+//! Random queries, changes and joins, answered by Meridian and by PostgreSQL 15 over the same rows. A difference is
+//! made as small as it stays one, and printed. Once mended, a query over `tables` becomes a line of `cases.sql`.
 //!
-//! `RANDOM_QUERIES=100000 RANDOM_SEED=7 cargo nextest run --cargo-profile ci -P long random_queries::` asks
-//! more of them, and others; `RANDOM_TABLES=1` prints the statements that make the tables.
+//! `RANDOM_QUERIES=100000 RANDOM_SEED=7 cargo nextest run --cargo-profile ci -P long --no-capture random_queries::`
+//! asks more of them, and others. These variables change a run too:
+//!
+//! - `RANDOM_FAMILY=joins` asks only `queries`, `changes` or `joins`.
+//! - `RANDOM_LAYOUT=3` starts only that one of `LAYOUTS`, counted from 0, and puts all trials to it.
+//! - `RANDOM_FIRST=512` begins with that trial.
+//! - `RANDOM_TABLES=1` prints the statements that make the tables.
+//! - `TEST_BINARY=$PWD/target/release/meridian` runs another build, as in every test.
 
-mod answers;
 pub mod choices;
-mod expressions;
-mod select;
+mod kinds;
 mod tables;
+mod sides;
+mod trial;
+mod forms;
+mod select;
+mod from;
+mod expressions;
+mod changes;
+mod joins;
+mod answers;
+mod layouts;
 
 use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use self::answers::{Both, Difference, LAYOUTS, Servers};
+use self::answers::Difference;
 use self::choices::{Choices, simpler};
+use self::layouts::{Both, LAYOUTS, Layout, Verdict, move_chunks};
+use self::tables::Setup;
+use self::trial::Trial;
+use crate::common::{Postgres, binary};
 
-const QUERIES: u64 = 3000;
-/// A busy machine may answer fewer than `QUERIES`. A number from the environment is always reached.
-const TIME: Duration = Duration::from_secs(100);
-/// Differences that one run tells.
-const DIFFERENCES_MAX: usize = 100;
+const TRIALS: u64 = 1000;
+/// A busy machine may answer fewer than `TRIALS`. A number from the environment is always reached.
+const TIME: Duration = Duration::from_secs(30);
+/// Trials of the default run whose differences are known and not mended yet. Every other run asks them.
+const OPEN: &[u64] = &[];
 /// Time to make one difference smaller.
-const REDUCTION: Duration = Duration::from_secs(3);
+const REDUCTION: Duration = Duration::from_secs(10);
+/// Further differences with the same error are only counted, so that one frequent fault does not take the run's time.
+const REDUCTIONS_PER_ERROR: usize = 3;
+
+/// A long run says how far it is after this many trials.
+const PROGRESS_TRIALS: u64 = 5000;
+
+/// A generator: a trial from its decisions, and the decisions that it took.
+type Generate = fn(Choices) -> (Trial, Vec<u32>);
+
+/// The generators by name, each with its share of the trials.
+const FAMILIES: [(&str, Generate, usize); 3] =
+    [("queries", select::trial, 4), ("changes", changes::trial, 1), ("joins", joins::trial, 3)];
 
 fn from_environment(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number")))
 }
 
+/// What became of the trials of one family.
+#[derive(Default)]
+struct Counts {
+    alike: usize,
+    with_rows: usize,
+    refused: usize,
+    unjudged: usize,
+    different: usize,
+    time: Duration,
+    /// The longest time of a trial, and its text.
+    slowest: (Duration, String),
+}
+
 struct Run {
-    servers: Servers,
     seed: u64,
-    queries: u64,
-    deadline: Option<Instant>,
-    next: Cell<u64>,
-    differences: RefCell<Vec<Difference>>,
+    numbers: std::ops::Range<u64>,
+    layouts: &'static [Layout],
+    /// The generators in the order in which a layout's trials use them.
+    turns: Vec<(&'static str, Generate)>,
+    skipped: &'static [u64],
+    time_max: Option<Duration>,
+    counts: RefCell<BTreeMap<&'static str, Counts>>,
+    /// The numbers of the trials that differ, by their symptom.
+    symptoms: RefCell<BTreeMap<String, Vec<u64>>>,
+    /// PostgreSQL's errors for the trials that were not judged, by SQLSTATE: a count and one message.
+    unjudged: RefCell<BTreeMap<String, (usize, String)>>,
+    reduced: RefCell<Vec<(u64, Difference)>>,
 }
 
 #[tokio::test]
 async fn random_queries_have_postgresqls_rows() {
+    let run = Run::from_environment();
+    let setup = run.setup();
     if from_environment("RANDOM_TABLES").is_some() {
-        println!("{};", tables::statements().join(";\n"));
+        setup.iter().for_each(print_step);
     }
-    let asked = from_environment("RANDOM_QUERIES");
-    let mut run = Run {
-        servers: Servers::start().await,
-        seed: from_environment("RANDOM_SEED").unwrap_or(1),
-        queries: asked.unwrap_or(QUERIES),
-        deadline: asked.is_none().then(|| Instant::now() + TIME),
-        next: Cell::new(0),
-        differences: RefCell::default(),
-    };
-    join_all((0..LAYOUTS.len()).map(|layout| run.ask(layout))).await;
-    run.servers.assert_no_panic();
-    let differences = run.differences.borrow().len();
-    assert_eq!(differences, 0, "queries have other answers than PostgreSQL's");
+    let (postgres, started) = (Postgres::start(), Instant::now());
+    let mut all = Both::start_all(run.layouts, &postgres, &setup).await;
+    println!("{} has the tables after {:.1?}", binary().get_program().display(), started.elapsed());
+    join_all(all.iter_mut().enumerate().map(|(place, both)| run.ask_layout(place, both))).await;
+    run.print_summary();
+    all.iter_mut().for_each(Both::assert_no_panic);
+    let counts = run.counts.borrow();
+    assert_eq!(counts.values().map(|counts| counts.different).sum::<usize>(), 0, "trials differ from PostgreSQL");
+    let (alike, unjudged) = counts.values().fold((0, 0), |sum, counts| (sum.0 + counts.alike, sum.1 + counts.unjudged));
+    assert!(alike > unjudged, "PostgreSQL answers too few of the trials");
 }
 
 #[tokio::test]
 async fn queries_that_once_differed_have_postgresqls_rows() {
-    let mut servers = Servers::start().await;
+    let postgres = Postgres::start();
     let cases = include_str!("random_queries/cases.sql").lines().filter(|line| line.ends_with(';'));
     let mut differences = Vec::new();
-    for (layout, name) in LAYOUTS.iter().enumerate() {
-        let mut both = servers.connect(layout).await;
+    let still = LAYOUTS.iter().take_while(|layout| !layout.is_moving).count();
+    for mut both in Both::start_all(&LAYOUTS[..still], &postgres, &tables::setup()).await {
         for case in cases.clone() {
-            differences.extend(both.difference(case).await.map(|difference| format!("{name}: {difference}")));
-            assert_eq!(both.counts.invalid, 0, "PostgreSQL does not answer {case}");
+            match both.judge(&Trial::of(case.to_owned())).await {
+                Verdict::Alike { .. } => {}
+                Verdict::Differs(difference) => differences.push(difference.to_string()),
+                Verdict::RefusedAlike | Verdict::Unjudged { .. } => panic!("PostgreSQL does not answer {case}"),
+            }
         }
+        both.assert_no_panic();
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    servers.assert_no_panic();
+}
+
+fn print_step(step: &Setup) {
+    match step {
+        Setup::All(statement) => println!("{statement};"),
+        Setup::Meridian(statement) => println!("{statement}; -- only Meridian"),
+        Setup::Compressed(statement) => println!("{statement}; -- only Meridian, compressed"),
+        Setup::Postgres(statement) => println!("{statement}; -- only PostgreSQL"),
+    }
 }
 
 impl Run {
-    /// The number of the next query, as long as there are any.
-    fn next(&self) -> Option<u64> {
-        let number = self.next.get();
-        self.next.set(number + 1);
-        let is_over = self.deadline.is_some_and(|deadline| Instant::now() > deadline);
-        let is_enough = self.differences.borrow().len() >= DIFFERENCES_MAX;
-        (number < self.queries && !is_over && !is_enough).then_some(number)
+    fn from_environment() -> Self {
+        let names = ["RANDOM_QUERIES", "RANDOM_SEED", "RANDOM_FIRST", "RANDOM_LAYOUT"];
+        let [count, seed, first, layout] = names.map(from_environment);
+        let family = std::env::var("RANDOM_FAMILY").ok();
+        let is_default = count.or(seed).or(first).or(layout).is_none() && family.is_none();
+        let chosen = FAMILIES.into_iter().filter(|(name, ..)| family.as_ref().is_none_or(|family| family == name));
+        let turns: Vec<_> = chosen.flat_map(|(name, generate, share)| vec![(name, generate); share]).collect();
+        assert!(!turns.is_empty(), "RANDOM_FAMILY is none of queries, changes and joins");
+        let first = first.unwrap_or(0);
+        Self {
+            seed: seed.unwrap_or(1),
+            numbers: first..first + count.unwrap_or(TRIALS),
+            layouts: layout.map_or(&LAYOUTS, |place| std::slice::from_ref(&LAYOUTS[place as usize])),
+            turns,
+            skipped: if is_default { OPEN } else { &[] },
+            time_max: count.is_none().then_some(TIME),
+            counts: RefCell::default(),
+            symptoms: RefCell::default(),
+            unjudged: RefCell::default(),
+            reduced: RefCell::default(),
+        }
     }
 
-    async fn ask(&self, layout: usize) {
-        let mut both = self.servers.connect(layout).await;
-        while let Some(number) = self.next() {
-            let (text, made) = select::query(Choices::random(self.seed << 32 | number));
-            let Some(difference) = both.difference(&text).await else { continue };
-            // The attempts at a smaller query are not counted.
-            let counts = std::mem::take(&mut both.counts);
-            let difference = reduced(&mut both, made, difference).await;
-            both.counts = counts;
-            let mut differences = self.differences.borrow_mut();
-            if !differences.iter().any(|known| known.sql == difference.sql) {
-                println!("query {number} of seed {} ({}):\n{difference}\n", self.seed, LAYOUTS[layout]);
-                differences.push(difference);
+    /// The tables that the run's families read.
+    fn setup(&self) -> Vec<Setup> {
+        let reads = |is_join| self.turns.iter().any(|(family, _)| (*family == "joins") == is_join);
+        [reads(false).then(tables::setup), reads(true).then(sides::setup)].into_iter().flatten().flatten().collect()
+    }
+
+    /// A trial's number decides its layout and its family, so that a run can be repeated.
+    async fn ask_layout(&self, place: usize, both: &mut Both) {
+        let (port, is_moving, is_over) = (both.port(), both.layout.is_moving, Cell::new(false));
+        let moves = async {
+            if is_moving {
+                let moves = move_chunks(port, &is_over).await;
+                println!("{moves} moves of chunks");
+                assert!(moves > 0, "no chunk has moved");
             }
+        };
+        let trials = async {
+            let started = Instant::now();
+            let own = self.numbers.clone().filter(|number| *number as usize % self.layouts.len() == place);
+            for number in own.filter(|number| !self.skipped.contains(number)) {
+                if self.time_max.is_some_and(|time_max| started.elapsed() > time_max) {
+                    break;
+                }
+                if number % PROGRESS_TRIALS < self.layouts.len() as u64 && number >= PROGRESS_TRIALS {
+                    println!("{} is at trial {number} after {:.0?}", both.layout.name, started.elapsed());
+                }
+                self.ask(number, both).await;
+            }
+            is_over.set(true);
+        };
+        tokio::join!(moves, trials);
+    }
+
+    async fn ask(&self, number: u64, both: &mut Both) {
+        let (family, generate) = self.turns[number as usize / self.layouts.len() % self.turns.len()];
+        let (trial, made) = generate(Choices::random(self.seed << 32 | number));
+        let started = Instant::now();
+        let verdict = both.judge(&trial).await;
+        self.count(family, &trial, &verdict, started.elapsed());
+        let Verdict::Differs(difference) = verdict else { return };
+        let alike = {
+            let mut symptoms = self.symptoms.borrow_mut();
+            let numbers = symptoms.entry(difference.symptom()).or_default();
+            numbers.push(number);
+            numbers.len()
+        };
+        if difference.seen.state().is_some() && alike > REDUCTIONS_PER_ERROR {
+            return;
         }
-        println!("{}: {}", LAYOUTS[layout], both.counts);
+        let difference = reduce(both, generate, made, *difference).await;
+        let mut reduced = self.reduced.borrow_mut();
+        if !reduced.iter().any(|(_, known)| known.trial.statements == difference.trial.statements) {
+            println!("trial {number}: {difference}\n");
+            reduced.push((number, difference));
+        }
+    }
+
+    fn count(&self, family: &'static str, trial: &Trial, verdict: &Verdict, time: Duration) {
+        let mut all = self.counts.borrow_mut();
+        let counts = all.entry(family).or_default();
+        counts.time += time;
+        if time > counts.slowest.0 {
+            counts.slowest = (time, trial.to_string());
+        }
+        match verdict {
+            Verdict::Alike { has_rows } => {
+                counts.alike += 1;
+                counts.with_rows += usize::from(*has_rows);
+            }
+            Verdict::RefusedAlike => counts.refused += 1,
+            Verdict::Unjudged { state, message } => {
+                counts.unjudged += 1;
+                self.unjudged.borrow_mut().entry(state.clone()).or_insert_with(|| (0, message.clone())).0 += 1;
+            }
+            Verdict::Differs(_) => counts.different += 1,
+        }
+    }
+
+    fn print_summary(&self) {
+        let mut reduced = self.reduced.borrow_mut();
+        reduced.sort_by_key(|(_, difference)| (difference.symptom(), difference.trial.to_string().len()));
+        println!("==== {} reduced differences of seed {}\n", reduced.len(), self.seed);
+        reduced.iter().for_each(|(number, difference)| println!("trial {number}: {difference}\n"));
+        for (symptom, numbers) in self.symptoms.borrow().iter() {
+            println!("{} times {symptom}; first in trials {:?}", numbers.len(), &numbers[..numbers.len().min(20)]);
+        }
+        for (state, (count, message)) in self.unjudged.borrow().iter() {
+            println!("{count} not judged, since PostgreSQL says {state}, such as: {message}");
+        }
+        for Counts { slowest: (time, trial), .. } in self.counts.borrow().values() {
+            println!("slowest, in {time:.1?}: {trial}");
+        }
+        for (family, counts) in self.counts.borrow().iter() {
+            let Counts { alike, with_rows, refused, unjudged, different, time, .. } = counts;
+            println!(
+                "{family}: {different} differ, {alike} answered alike ({with_rows} with rows), {refused} refused by \
+                 both, {unjudged} not judged, in {time:.0?}"
+            );
+        }
     }
 }
 
-/// The smallest query found that differs in the same way.
-async fn reduced(both: &mut Both<'_>, mut made: Vec<u32>, mut smallest: Difference) -> Difference {
-    let deadline = Instant::now() + REDUCTION;
-    'smaller: loop {
-        for way in simpler(&made) {
-            if Instant::now() > deadline {
-                return smallest;
-            }
-            let (text, fewer) = select::query(Choices::again(way));
-            // Texts decide: fewer decisions can make a longer query.
-            if text.len() >= smallest.sql.len() {
-                continue;
-            }
-            if let Some(difference) = both.difference(&text).await
-                && difference.is_like(&smallest)
-            {
-                (made, smallest) = (fewer, difference);
-                continue 'smaller;
-            }
+/// The smallest trial found that differs in the same way.
+async fn reduce(both: &mut Both, generate: Generate, mut made: Vec<u32>, mut smallest: Difference) -> Difference {
+    let (deadline, symptom) = (Instant::now() + REDUCTION, smallest.symptom());
+    let (mut ways, mut tried) = (simpler(&made), HashSet::new());
+    // The search goes on where it had success: the ways before that place have mostly failed already.
+    let (mut next, mut failures) = (0, 0);
+    while failures < ways.len() && Instant::now() < deadline {
+        let (trial, fewer) = generate(Choices::again(ways[next % ways.len()].clone()));
+        let text = trial.to_string();
+        // Texts decide: fewer decisions can make a longer trial.
+        if text.len() < smallest.trial.to_string().len()
+            && tried.insert(text)
+            && let Verdict::Differs(difference) = both.judge(&trial).await
+            && difference.symptom() == symptom
+        {
+            (made, smallest, failures) = (fewer, *difference, 0);
+            ways = simpler(&made);
+        } else {
+            (next, failures) = (next + 1, failures + 1);
         }
-        return smallest;
     }
+    smallest
 }

@@ -33,9 +33,10 @@ impl Output {
     }
 }
 
-/// The binary under test, without whatever configuration the environment holds.
+/// The binary under test, without whatever configuration the environment holds. `TEST_BINARY` names another build.
 pub fn binary() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_meridian"));
+    let other = std::env::var_os("TEST_BINARY");
+    let mut command = Command::new(other.unwrap_or_else(|| env!("CARGO_BIN_EXE_meridian").into()));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("MERIDIAN_") {
             command.env_remove(name);

@@ -1,164 +1,162 @@
-//! The same statement put to Meridian and to PostgreSQL.
+//! What a server answers to a trial, and how two answers differ.
 
 use std::fmt;
 
-use super::tables::{TABLES, statements};
-use crate::common::{Cluster, Node, Postgres, Sql, sqlstate_of};
+use meridian_proto::sqlstate;
+use tokio_postgres::SimpleQueryMessage;
 
-/// PostgreSQL gives up on a query after this time: it tells nothing.
-const PATIENCE: &str = "5s";
-/// Much more, since the machine may be busy.
-const OUR_PATIENCE: &str = "60s";
+use super::trial::Trial;
+use crate::common::{Sql, sqlstate_of};
 
-/// What a server answered: its rows without their order, or an SQLSTATE and a message.
-type Answer = Result<Vec<String>, (String, String)>;
+/// A difference with more rows than this shows only those that the other answer lacks.
+const SHOWN_ROWS_MAX: usize = 12;
+
+/// Errors that depend on neither the plan nor one of our extensions, so Meridian must refuse the statement too.
+const REFUSALS: [&str; 8] = [
+    sqlstate::AMBIGUOUS_COLUMN,
+    sqlstate::UNDEFINED_COLUMN,
+    sqlstate::UNDEFINED_TABLE,
+    sqlstate::GROUPING_ERROR,
+    sqlstate::NOT_NULL_VIOLATION,
+    sqlstate::UNIQUE_VIOLATION,
+    sqlstate::CHECK_VIOLATION,
+    sqlstate::CARDINALITY_VIOLATION,
+];
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// For each statement its rows, the names of their columns, and its count.
+    Lines(Vec<String>),
+    Error {
+        state: String,
+        message: String,
+    },
+}
+
+impl Answer {
+    pub async fn of(sql: &Sql, trial: &Trial) -> Self {
+        let mut answer = lines(sql, trial).await.map(Self::Lines);
+        if let Some(undo) = &trial.undo
+            && let Err(error) = sql.client.batch_execute(undo).await
+        {
+            answer = answer.and(Err(error));
+        }
+        answer.unwrap_or_else(|error| {
+            let message = error.as_db_error().map_or_else(|| error.to_string(), |db| db.message().to_owned());
+            Self::Error { state: sqlstate_of(&error), message }
+        })
+    }
+
+    pub fn state(&self) -> Option<&str> {
+        match self {
+            Self::Lines(_) => None,
+            Self::Error { state, .. } => Some(state),
+        }
+    }
+
+    /// Whether this answer of PostgreSQL says what Meridian must answer.
+    pub fn is_binding(&self) -> bool {
+        self.state().is_none_or(|state| REFUSALS.contains(&state))
+    }
+
+    /// Any error of the server's meets a refusal: a statement can have several faults, and either may be found first.
+    pub fn is_met_by(&self, seen: &Self) -> bool {
+        match (self.state(), seen.state()) {
+            (Some(_), Some(state)) => !state.is_empty() && state != sqlstate::INTERNAL_ERROR,
+            _ => self == seen,
+        }
+    }
+}
+
+async fn lines(sql: &Sql, trial: &Trial) -> Result<Vec<String>, tokio_postgres::Error> {
+    let mut lines = Vec::new();
+    for statement in &trial.statements {
+        let (mut rows, mut head) = (Vec::new(), String::new());
+        for message in sql.client.simple_query(statement).await? {
+            match message {
+                SimpleQueryMessage::RowDescription(columns) => {
+                    head = columns.iter().map(|column| column.name()).collect::<Vec<_>>().join("|") + ": ";
+                }
+                SimpleQueryMessage::Row(row) => {
+                    rows.push((0..row.len()).map(|column| comparable(row.get(column))).collect::<Vec<_>>().join("|"));
+                }
+                SimpleQueryMessage::CommandComplete(count) if count > 0 || !head.is_empty() => {
+                    lines.push(format!("({head}{count} rows)"));
+                }
+                _ => {}
+            }
+        }
+        if !trial.is_ordered {
+            rows.sort_unstable();
+        }
+        lines.append(&mut rows);
+    }
+    Ok(lines)
+}
+
+/// Of equal numbers such as 1.5 and 1.50, or 0 and -0, a group or DISTINCT may keep either.
+fn comparable(cell: Option<&str>) -> &str {
+    match cell {
+        None => "NULL",
+        Some("-0") => "0",
+        Some(cell) if cell.contains('.') && !cell.contains('e') && cell.parse::<f64>().is_ok() => {
+            cell.trim_end_matches('0').trim_end_matches('.')
+        }
+        Some(cell) => cell,
+    }
+}
 
 pub struct Difference {
-    pub sql: String,
-    expected: Vec<String>,
-    seen: Answer,
+    pub trial: Trial,
+    /// The layout, and the setting if only that gives the difference.
+    pub place: String,
+    pub expected: Answer,
+    pub seen: Answer,
 }
 
 impl Difference {
-    /// Whether both are wrong rows, or the same error.
-    pub fn is_like(&self, other: &Self) -> bool {
-        match (&self.seen, &other.seen) {
-            (Ok(_), Ok(_)) => true,
-            (Err((state, _)), Err((other, _))) => state == other,
-            _ => false,
+    /// What differences of one cause have in common: the start of an error, up to the first name or number.
+    pub fn symptom(&self) -> String {
+        match (&self.expected, &self.seen) {
+            (_, Answer::Error { state, message }) => {
+                let start = message.split(|c: char| c == '"' || c.is_ascii_digit()).next().unwrap_or_default();
+                format!("{state} {start:.80}")
+            }
+            (Answer::Error { state, .. }, _) => format!("no error, where PostgreSQL has {state}"),
+            _ => "other rows".to_owned(),
         }
     }
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.sql)?;
-        writeln!(f, "  expected {:?}", self.expected)?;
-        match &self.seen {
-            Ok(rows) => write!(f, "  seen     {rows:?}"),
-            Err((state, message)) => write!(f, "  seen     {state} {message}"),
+        writeln!(f, "{}\n  on       {}", self.trial, self.place)?;
+        writeln!(f, "  expected {}", shown(&self.expected, &self.seen))?;
+        write!(f, "  seen     {}", shown(&self.seen, &self.expected))
+    }
+}
+
+fn shown(answer: &Answer, other: &Answer) -> String {
+    match (answer, other) {
+        (Answer::Error { state, message }, _) => format!("{state} {message}"),
+        (Answer::Lines(lines), Answer::Lines(others)) if lines.len() > SHOWN_ROWS_MAX => {
+            let mut own = lines.clone();
+            for line in others {
+                if let Some(place) = own.iter().position(|own| own == line) {
+                    own.remove(place);
+                }
+            }
+            if own.is_empty() && lines.len() == others.len() {
+                let first = lines.iter().zip(others).take_while(|(line, other)| line == other).count();
+                return format!("another order from line {first} on: {}", first_of(&lines[first..]));
+            }
+            format!("{} lines, {} of them only here: {}", lines.len(), own.len(), first_of(&own))
         }
+        (Answer::Lines(lines), _) => first_of(lines),
     }
 }
 
-/// What became of the queries without a difference.
-#[derive(Default)]
-pub struct Counts {
-    alike: usize,
-    pub invalid: usize,
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { alike, invalid } = self;
-        write!(f, "{alike} answered alike, {invalid} that PostgreSQL does not answer in time or at all")
-    }
-}
-
-/// Meridian as one node and as three data nodes, each with fresh and with compressed chunks, and PostgreSQL.
-pub struct Servers {
-    nodes: [Node; 2],
-    clusters: [Cluster; 2],
-    server: Postgres,
-}
-
-pub const LAYOUTS: [&str; 4] =
-    ["one node, fresh", "one node, compressed", "three nodes, fresh", "three nodes, compressed"];
-
-impl Servers {
-    /// All with the same tables.
-    pub async fn start() -> Self {
-        let (nodes, clusters) = ([Node::start(), Node::start()], [Cluster::start(1, 3), Cluster::start(1, 3)]);
-        let servers = Self { nodes, clusters, server: Postgres::start() };
-        servers.server.connect().await.run(&(statements().join(";") + "; ANALYZE")).await;
-        for (layout, name) in LAYOUTS.iter().enumerate() {
-            fill(&connect(servers.gateway(layout)).await, name.ends_with("compressed")).await;
-        }
-        servers
-    }
-
-    fn gateway(&self, layout: usize) -> &Node {
-        self.nodes.get(layout).unwrap_or_else(|| &self.clusters[layout - self.nodes.len()].access[0])
-    }
-
-    pub async fn connect(&self, layout: usize) -> Both<'_> {
-        let (node, theirs) = (self.gateway(layout), self.server.connect().await);
-        theirs.run(&format!("SET timezone = 'UTC'; SET jit = off; SET statement_timeout = '{PATIENCE}'")).await;
-        Both { node, ours: connect(node).await, theirs, counts: Counts::default() }
-    }
-
-    pub fn assert_no_panic(&mut self) {
-        self.nodes.iter().for_each(Node::assert_no_panic);
-        self.clusters.iter_mut().for_each(Cluster::assert_no_panic);
-    }
-}
-
-async fn fill(sql: &Sql, is_compressed: bool) {
-    let hypertables = TABLES.iter().filter(|(_, columns)| columns[0].0 == "at").map(|(table, _)| table);
-    for statement in statements() {
-        sql.run(&statement).await;
-        for table in hypertables.clone().filter(|table| statement.starts_with(&format!("CREATE TABLE {table} "))) {
-            sql.run(&format!("SELECT create_hypertable('{table}', 'at', 'k', 4)")).await;
-        }
-    }
-    for table in hypertables.filter(|_| is_compressed) {
-        sql.run(&format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'k')")).await;
-        sql.run(&format!("SELECT compress_chunk(c) FROM show_chunks('{table}') c")).await;
-    }
-}
-
-/// A connection to each.
-pub struct Both<'a> {
-    node: &'a Node,
-    ours: Sql,
-    theirs: Sql,
-    pub counts: Counts,
-}
-
-impl Both<'_> {
-    /// `None`: both answer alike, or PostgreSQL has no answer.
-    pub async fn difference(&mut self, sql: &str) -> Option<Difference> {
-        let Ok(expected) = answer(&self.theirs, sql).await else {
-            self.counts.invalid += 1;
-            return None;
-        };
-        let seen = answer(&self.ours, sql).await;
-        if self.ours.client.is_closed() {
-            self.ours = connect(self.node).await;
-        }
-        match &seen {
-            Ok(rows) if *rows == expected => self.counts.alike += 1,
-            _ => return Some(Difference { sql: sql.to_owned(), expected, seen }),
-        }
-        None
-    }
-}
-
-async fn connect(node: &Node) -> Sql {
-    let sql = node.connect().await;
-    sql.run(&format!("SET timezone = 'UTC'; SET statement_timeout = '{OUR_PATIENCE}'")).await;
-    sql
-}
-
-async fn answer(sql: &Sql, text: &str) -> Answer {
-    match sql.try_rows(text).await {
-        Ok(rows) => {
-            let mut rows: Vec<_> = rows.iter().map(|row| comparable(row)).collect();
-            rows.sort_unstable();
-            Ok(rows)
-        }
-        Err(error) => {
-            let message = error.as_db_error().map_or_else(|| error.to_string(), |db| db.message().to_owned());
-            Err((sqlstate_of(&error), message))
-        }
-    }
-}
-
-/// Numbers may have other zeros at their ends.
-fn comparable(row: &str) -> String {
-    let cell = |cell: &str| match cell.parse::<f64>() {
-        Ok(number) => number.to_string(),
-        Err(_) => cell.to_owned(),
-    };
-    row.split('|').map(cell).collect::<Vec<_>>().join("|")
+fn first_of(lines: &[String]) -> String {
+    let more = if lines.len() > SHOWN_ROWS_MAX { " ..." } else { "" };
+    format!("{:?}{more}", &lines[..lines.len().min(SHOWN_ROWS_MAX)])
 }

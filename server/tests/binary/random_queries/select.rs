@@ -1,13 +1,17 @@
-//! Random queries: joins, grouping, windows, set operations, subqueries. What PostgreSQL leaves open is not asked: rows
+//! Random queries: grouping, windows, set operations, subqueries. What PostgreSQL leaves open is not asked: rows
 //! are compared without order, and LIMIT stands only behind an order by all columns.
 
 use super::choices::Choices;
-use super::tables::{Kind, TABLES};
+use super::kinds::Kind;
+use super::tables::KEYED;
+use super::trial::Trial;
 
 /// How deep queries stand within each other.
 const DEPTH_MAX: usize = 3;
 /// Names of output columns: those of the tables, so that they hide one another.
-const NAMES: [&str; 8] = ["k", "v", "id", "s", "n", "f", "w", "d"];
+pub const NAMES: [&str; 8] = ["k", "v", "id", "s", "n", "f", "w", "d"];
+/// Zones of sessions. New York changes its clocks 69 days after the tables' first day.
+const ZONES: [&str; 3] = ["America/New_York", "Asia/Kolkata", "Pacific/Auckland"];
 
 /// A column that an expression can name.
 #[derive(Clone, Debug)]
@@ -15,6 +19,8 @@ pub struct Column {
     /// As it is written.
     pub text: String,
     pub kind: Kind,
+    /// The relation's name and its table, for a column of a table.
+    pub stored: Option<(String, &'static str)>,
 }
 
 /// What expressions of a query can name.
@@ -29,22 +35,47 @@ pub struct Scope {
 
 pub struct Generator {
     pub choices: Choices,
-    relations: usize,
+    /// The number of names that relations got.
+    pub relations: usize,
     pub depth: usize,
+    /// A kind of the select list, which the next table should have.
+    pub wanted: Option<Kind>,
     /// WITH queries and their columns.
-    ctes: Vec<(String, Vec<Kind>)>,
+    pub ctes: Vec<(String, Vec<Kind>)>,
 }
 
-/// A query and the decisions that made it.
-pub fn query(choices: Choices) -> (String, Vec<u32>) {
-    let mut generator = Generator { choices, relations: 0, depth: 0, ctes: Vec::new() };
-    let count = 1 + generator.choices.pick(4);
-    let kinds: Vec<_> = (0..count).map(|_| Kind::pick(&mut generator.choices)).collect();
-    let text = generator.query(&kinds, &[]);
-    (text, generator.choices.into_made())
+/// A query, sometimes in another zone, or behind a view that is read in another zone than it was created in.
+pub fn trial(choices: Choices) -> (Trial, Vec<u32>) {
+    let mut generator = Generator::new(choices);
+    let (zone, is_view) = (generator.zone(), generator.choices.chance(4));
+    let query = if !is_view && generator.choices.chance(8) {
+        generator.star_query(&[]).0
+    } else {
+        let count = 1 + generator.choices.pick(4);
+        let kinds: Vec<_> = (0..count).map(|_| Kind::pick(&mut generator.choices)).collect();
+        generator.query(&kinds, &[])
+    };
+    let trial = match zone {
+        _ if is_view => {
+            let (create, read) = (format!("CREATE VIEW seen AS {query}"), "SELECT * FROM seen".to_owned());
+            Trial::rolled_back([zone, Some(create), generator.zone(), Some(read)].into_iter().flatten().collect())
+        }
+        Some(zone) => Trial::rolled_back(vec![zone, query]),
+        None => Trial::of(query),
+    };
+    (trial, generator.choices.into_made())
 }
 
 impl Generator {
+    pub fn new(choices: Choices) -> Self {
+        Self { choices, relations: 0, depth: 0, wanted: None, ctes: Vec::new() }
+    }
+
+    /// Sometimes a statement that sets the zone of a transaction.
+    pub fn zone(&mut self) -> Option<String> {
+        self.choices.chance(20).then(|| format!("SET LOCAL timezone = '{}'", self.choices.one_of(&ZONES)))
+    }
+
     /// A query with columns of these kinds, called by `NAMES`.
     pub fn query(&mut self, kinds: &[Kind], outer: &[Column]) -> String {
         self.depth += 1;
@@ -54,12 +85,18 @@ impl Generator {
         if self.choices.chance(10) {
             let operator =
                 *self.choices.one_of(&["UNION ALL", "UNION", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]);
-            let right = self.select(kinds, outer);
+            let narrower: Vec<_> = kinds.iter().map(|kind| kind.narrower(&mut self.choices)).collect();
+            let right = self.select(&narrower, outer);
             text = format!("{text} {operator} {right}");
         }
         if self.choices.chance(15) {
-            let order = |place: usize| format!("{place}{}", ["", " DESC", " NULLS FIRST"][self.choices.pick(3)]);
-            let orders: Vec<_> = (1..=kinds.len()).map(order).collect();
+            // A name in ORDER BY means the output column, also where an input column has that name.
+            let is_by_name = self.choices.chance(40);
+            let order = |place: usize| {
+                let key = if is_by_name { NAMES[place].to_owned() } else { (place + 1).to_string() };
+                format!("{key}{}", ["", " DESC", " NULLS FIRST"][self.choices.pick(3)])
+            };
+            let orders: Vec<_> = (0..kinds.len()).map(order).collect();
             let offset = if self.choices.chance(20) { " OFFSET 1" } else { "" };
             text = format!("{text} ORDER BY {} LIMIT {}{offset}", orders.join(", "), 1 + self.choices.pick(4));
         }
@@ -72,20 +109,27 @@ impl Generator {
         self.depth < DEPTH_MAX
     }
 
-    fn with(&mut self) -> String {
+    pub fn with(&mut self) -> String {
         let kinds = [Kind::Int, Kind::pick(&mut self.choices)];
         let body = self.query(&kinds, &[]);
         let name = format!("w{}", self.ctes.len());
         let materialized = ["", "MATERIALIZED ", "NOT MATERIALIZED "][self.choices.pick(3)];
-        let text = format!("WITH {name} AS {materialized}({body}) ");
+        let text = if self.choices.chance(20) {
+            let union = *self.choices.one_of(&["UNION ALL", "UNION"]);
+            let step = format!("SELECT k + 1, v FROM {name} WHERE k BETWEEN 0 AND 2");
+            format!("WITH RECURSIVE {name} AS {materialized}(({body}) {union} {step}) ")
+        } else {
+            format!("WITH {name} AS {materialized}({body}) ")
+        };
         self.ctes.push((name, kinds.to_vec()));
         text
     }
 
     pub fn select(&mut self, kinds: &[Kind], outer: &[Column]) -> String {
-        let (from, own) = self.from(outer);
-        let mut scope = Scope { own, outer: outer.to_vec(), grouped: None };
-        let filter = if self.choices.chance(60) { format!(" WHERE {}", self.condition(&scope)) } else { String::new() };
+        self.wanted = Some(*self.choices.one_of(kinds));
+        let (from, entries) = self.from(outer, &[]);
+        let mut scope = self.scope(&entries, outer);
+        let filter = self.filter(&scope);
         let (mut group, mut having) = (String::new(), String::new());
         if self.choices.chance(20) {
             (scope, group) = self.group(scope);
@@ -97,10 +141,18 @@ impl Generator {
         let distinct = if self.choices.chance(10) { "DISTINCT " } else { "" };
         let mut items = Vec::new();
         for (place, kind) in kinds.iter().enumerate() {
-            let value = if window && *kind == Kind::Int { self.window(&scope) } else { self.value(*kind, &scope) };
+            let value = match kind {
+                Kind::Int if window => self.window(&scope),
+                Kind::Int if self.choices.chance(5) => self.set_function(&scope),
+                _ => self.value(*kind, &scope),
+            };
             items.push(format!("{value} AS {}", NAMES[place % NAMES.len()]));
         }
         format!("SELECT {distinct}{} FROM {from}{filter}{group}{having}", items.join(", "))
+    }
+
+    pub fn filter(&mut self, scope: &Scope) -> String {
+        if self.choices.chance(60) { format!(" WHERE {}", self.condition(scope)) } else { String::new() }
     }
 
     /// GROUP BY some columns, or none: one row of aggregates.
@@ -108,7 +160,11 @@ impl Generator {
         let count = self.choices.pick(3).min(scope.own.len());
         let mut groups: Vec<Column> = Vec::new();
         for _ in 0..count {
-            let column = self.choices.one_of(&scope.own).clone();
+            let mut column = self.choices.one_of(&scope.own).clone();
+            if column.kind != Kind::Document && self.choices.chance(20) {
+                let text = format!("coalesce({}, {})", column.text, column.kind.literal(&mut self.choices));
+                column = Column { text, stored: None, ..column };
+            }
             if !groups.iter().any(|known| known.text == column.text) {
                 groups.push(column);
             }
@@ -119,6 +175,11 @@ impl Generator {
             list if self.depth == 1 && self.choices.chance(15) => format!(" GROUP BY ROLLUP ({list})"),
             list => format!(" GROUP BY {list}"),
         };
+        // A grouped primary key determines the other columns of its table.
+        let is_key = |column: &&Column| column.text.ends_with("id");
+        let keyed: Vec<_> = groups.iter().filter(is_key).filter_map(|column| column.stored.clone()).collect();
+        let is_determined = |stored: &(String, &str)| stored.1 == KEYED && keyed.contains(stored);
+        groups.extend(scope.own.iter().filter(|column| column.stored.as_ref().is_some_and(is_determined)).cloned());
         (Scope { own: groups, outer: scope.outer, grouped: Some(scope.own) }, text)
     }
 
@@ -144,67 +205,4 @@ impl Generator {
         let fitting: Vec<_> = columns.iter().filter(|column| column.kind == kind).collect();
         if fitting.is_empty() { kind.literal(&mut self.choices) } else { self.choices.one_of(&fitting).text.clone() }
     }
-
-    /// Joined relations and their columns.
-    fn from(&mut self, outer: &[Column]) -> (String, Vec<Column>) {
-        let (mut text, mut columns) = self.relation(outer, None);
-        while self.choices.chance(35) && columns.len() < 12 {
-            let join = *self.choices.one_of(&["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN", "CROSS JOIN"]);
-            let lateral = matches!(join, "JOIN" | "LEFT JOIN" | "CROSS JOIN") && self.choices.chance(20);
-            let (right, more) = self.relation(outer, lateral.then_some(columns.as_slice()));
-            let condition = match join {
-                "CROSS JOIN" => String::new(),
-                _ if has_key(&columns) && has_key(&more) && self.choices.chance(15) => " USING (k)".to_owned(),
-                _ => format!(" ON {}", self.join_condition(&columns, &more, join == "FULL JOIN")),
-            };
-            text = format!("{text} {join} {right}{condition}");
-            columns.extend(more);
-        }
-        (text, columns)
-    }
-
-    fn join_condition(&mut self, left: &[Column], right: &[Column], is_full: bool) -> String {
-        let pair = |generator: &mut Self| {
-            let l = generator.column_or_literal(Kind::Int, left);
-            let r = generator.column_or_literal(Kind::Int, right);
-            let operator = if !is_full && generator.choices.chance(15) { "IS NOT DISTINCT FROM" } else { "=" };
-            format!("{l} {operator} {r}")
-        };
-        let equal = pair(self);
-        // PostgreSQL joins fully by equations only.
-        if is_full || !self.choices.chance(30) {
-            return equal;
-        }
-        let scope = Scope { own: [left, right].concat(), outer: Vec::new(), grouped: None };
-        let more = self.condition(&scope);
-        if self.choices.chance(50) { more } else { format!("{equal} AND {more}") }
-    }
-
-    /// A table, a WITH query or a subquery, under a name of its own.
-    fn relation(&mut self, outer: &[Column], lateral: Option<&[Column]>) -> (String, Vec<Column>) {
-        let name = format!("r{}", self.relations);
-        self.relations += 1;
-        let column = |column: &str, kind: Kind| Column { text: format!("{name}.{column}"), kind };
-        let nests = self.may_nest() && (lateral.is_some() || self.choices.chance(20));
-        if nests {
-            let kinds: Vec<_> = (0..2 + self.choices.pick(2)).map(|_| Kind::pick(&mut self.choices)).collect();
-            let visible = [lateral.unwrap_or_default(), outer].concat();
-            let text = self.query(&kinds, &visible);
-            let word = if lateral.is_some() { "LATERAL " } else { "" };
-            let columns = kinds.iter().zip(NAMES).map(|(kind, name)| column(name, *kind)).collect();
-            return (format!("{word}({text}) {name}"), columns);
-        }
-        if !self.ctes.is_empty() && self.choices.chance(50) {
-            let (cte, kinds) = self.choices.one_of(&self.ctes).clone();
-            let columns = kinds.iter().zip(NAMES).map(|(kind, name)| column(name, *kind)).collect();
-            return (format!("{cte} {name}"), columns);
-        }
-        let (table, columns) = *self.choices.one_of(&TABLES);
-        (format!("{table} {name}"), columns.iter().map(|(name, kind)| column(name, *kind)).collect())
-    }
-}
-
-/// Whether exactly one column is called `k`, and holds integers.
-fn has_key(columns: &[Column]) -> bool {
-    columns.iter().filter(|column| column.text.ends_with(".k")).map(|column| column.kind).eq([Kind::Int])
 }
