@@ -9,9 +9,9 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::ScanPart;
 use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
-use meridian_fragment::{Account, leaf_of};
+use meridian_fragment::{Account, leaves_of};
 use meridian_proto::catalog::Table;
-use meridian_proto::{Refusal, TransactionId, Ts, wire};
+use meridian_proto::{Refusal, Slot, TableId, TransactionId, Ts, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -37,21 +37,22 @@ impl Inner {
         // `scanned_chunks` has checked that all chunks lie on the shard that the request names.
         let shard = locals[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
-        let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
+        let cells: Arc<[_]> = locals.iter().map(|local| (local.table.id, local.chunk.slot)).collect();
+        let (work, chunks) = (self.work(&call, Vec::new(), &cells), call.chunks.clone());
         let statement = Account::current();
         let run =
             move |shard: Shard, place: Place| endable(statement, begin_and_run(shard, place, work, chunks, sender));
         let answer = Some(shard.submit_scan(run).await?);
         let (service, table) = (Arc::clone(self), Arc::clone(&locals[0].table));
-        Ok(Results { service, table, shard, call, batches, answer, rest: VecDeque::new(), started, _reading })
+        Ok(Results { service, table, shard, call, cells, batches, answer, rest: VecDeque::new(), started, _reading })
     }
 
-    fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>) -> ScanWork {
+    fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>, cells: &Arc<[(TableId, Slot)]>) -> ScanWork {
         let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
-        ScanWork { plan, chunks, snapshot: call.snapshot, own: call.own, runtime }
+        ScanWork { plan, chunks, cells: Arc::clone(cells), snapshot: call.snapshot, own: call.own, runtime }
     }
 
-    /// Takes office for the chunks of a scan. All must belong to one table and lie on the shard that the request names.
+    /// Takes office for the chunks of a scan. All must belong to its tables and lie on the shard that it names.
     async fn scanned_chunks(&self, call: &ScanCall) -> Result<Vec<LocalChunk>, Refusal> {
         self.admit()?;
         let view = self.roles.view(call.version).await?;
@@ -148,6 +149,7 @@ pub(crate) struct Results {
     pub table: Arc<Table>,
     shard: ShardHandle<Shard>,
     call: ScanCall,
+    cells: Arc<[(TableId, Slot)]>,
     batches: flume::Receiver<RecordBatch>,
     answer: Option<Answer<Ran>>,
     /// Batches that remain after the shard has finished.
@@ -191,7 +193,7 @@ impl Results {
     /// Runs the scan after the outcomes of its foreign stages were learned.
     async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
         let chunks = self.service.settle(&self.shard, begun, &self.call).await?;
-        let work = self.service.work(&self.call, chunks);
+        let work = self.service.work(&self.call, chunks, &self.cells);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let statement = Account::current();
         let run = move |shard: Shard, place: Place| endable(statement, run_scan(shard, place, work, sender));
@@ -203,22 +205,23 @@ impl Results {
 
 /// Checks that the fragment was planned for the table's current schema (R18).
 fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Refusal> {
-    let Some(leaf) = leaf_of(&call.plan) else { return Err(Refusal::Protocol("no chunk scan".to_owned())) };
-    if leaf.table() != local.table.id {
-        return Err(Refusal::Protocol(format!(
-            "chunk {} belongs to table {}, the plan reads {}",
-            local.chunk.id,
-            local.table.id,
-            leaf.table()
-        )));
+    let (mut leaves, schema) = (leaves_of(&call.plan), &local.table.schema);
+    let Some(read) = leaves.first().map(|leaf| leaf.table()) else {
+        return Err(Refusal::Protocol("no chunk scan".to_owned()));
+    };
+    leaves.retain(|leaf| leaf.table() == local.table.id);
+    if leaves.is_empty() {
+        let (chunk, table) = (local.chunk.id, local.table.id);
+        return Err(Refusal::Protocol(format!("chunk {chunk} belongs to table {table}, the plan reads {read}")));
     }
-    let schema = &local.table.schema;
-    if leaf.schema_version() != schema.version {
-        return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
-    }
-    let planned = leaf.table_schema().fields().iter().map(|field| field.data_type().clone());
-    if planned.ne(schema.columns.iter().map(|column| column.sql_type.arrow())) {
-        return Err(Refusal::Protocol(format!("the plan has other columns than table {}", local.table.id)));
+    for leaf in leaves {
+        if leaf.schema_version() != schema.version {
+            return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
+        }
+        let planned = leaf.table_schema().fields().iter().map(|field| field.data_type().clone());
+        if planned.ne(schema.columns.iter().map(|column| column.sql_type.arrow())) {
+            return Err(Refusal::Protocol(format!("the plan has other columns than table {}", local.table.id)));
+        }
     }
     Ok(())
 }

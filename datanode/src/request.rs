@@ -6,7 +6,7 @@ use std::time::Duration;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{Maintenance, PlanObject};
 use meridian_engine::{DeletedRows, Settled, Write, WriteMode};
-use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, leaf_of};
+use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Refusal, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
@@ -104,7 +104,7 @@ pub struct ScanCall {
     pub shard: ShardId,
     /// Chunks to read, at least one.
     pub chunks: Vec<ChunkRef>,
-    /// The plan: allowed operators over one chunk scan.
+    /// The plan: allowed operators over chunk scans.
     pub plan: Arc<dyn ExecutionPlan>,
     pub query: u64,
     /// Set if the rows are to be changed instead of returned.
@@ -290,8 +290,11 @@ impl ScanCall {
             return protocol("a scan of no chunks");
         }
         let plan = plan?;
-        if leaf_of(&plan).is_none() {
+        if leaves_of(&plan).is_empty() {
             return protocol("a fragment without a chunk scan");
+        }
+        if wire.change.is_some() && leaf_of(&plan).is_none() {
+            return protocol("a change of rows from several chunk scans");
         }
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
@@ -376,7 +379,7 @@ mod tests {
     #[test]
     fn other_versions_are_refused_by_name() {
         check(wire::ScanRequest { wire_version: 9, ..scan() }, "wire version 9");
-        check(wire::ScanRequest { fragment_version: 9, ..scan() }, "fragment version 9");
+        check(wire::ScanRequest { fragment_version: 99, ..scan() }, "fragment version 99");
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! A scan on its shard. The fragment runs as one task of the scan queue. Its leaf reads the chunks one after another,
+//! A scan on its shard. The fragment runs as one task of the scan queue. Each leaf reads its chunks one after another,
 //! or merges them if the plan wants sorted rows. Result batches leave through a small bounded channel; dropping its
 //! receiver ends the scan. While the channel is full, the scan gives up its place among the running scans.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -23,18 +24,19 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
-use futures::future::{Either, select, try_join_all};
+use futures::future::{BoxFuture, Either, select, try_join_all};
 use meridian_engine::pace::breathe_reading;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::{
     Answered, BucketSearch, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, SeriesPredicate,
     SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
 };
+use meridian_fragment::survey::SurveyExec;
 use meridian_fragment::{
-    Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate,
-    leaf_of, row_predicates, task_context, top_rows,
+    Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate, paced,
+    row_predicates, task_context, top_rows,
 };
-use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts};
 
 use crate::bridge::Place;
 use crate::request::ChunkRef;
@@ -61,6 +63,8 @@ const KEPT_ROWS_MAX: usize = 512;
 pub struct ScanWork {
     pub plan: Arc<dyn ExecutionPlan>,
     pub chunks: Vec<ChunkRead>,
+    /// The table and the slot of each chunk, in the order of the request.
+    pub cells: Arc<[(TableId, Slot)]>,
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
     /// Runtime of the shard. Its memory pool limits all scans together.
@@ -151,14 +155,13 @@ pub async fn run_scan(
     work: ScanWork,
     results: flume::Sender<RecordBatch>,
 ) -> Result<Ran, Refusal> {
-    if leaf_of(&work.plan).is_none() {
-        return Err(Refusal::Protocol("no chunk scan".to_owned()));
-    }
-    let (opens, opened) = flume::bounded(1);
-    let source = Arc::new(ChunkRows { opens, facts: Mutex::default(), groups: Mutex::default() });
+    // Each leaf and each operator has at most one request open.
+    let (requests, asked) = flume::unbounded();
+    let slots: BTreeSet<Slot> = work.cells.iter().map(|(_, slot)| *slot).collect();
+    let source = Arc::new(ChunkRows::new(requests, &work.plan, slots.into_iter().collect()));
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
-    let context = task_context(Arc::clone(&source) as Arc<dyn ChunkSource>, Arc::clone(&work.runtime), batch_rows);
-    let stream = work.plan.execute(0, context).map_err(|error| refusal_of(&error))?;
+    let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
+    let stream = paced(&work.plan).and_then(|plan| plan.execute(0, context)).map_err(|error| refusal_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
@@ -169,10 +172,9 @@ pub async fn run_scan(
         work: &work,
         results: &results,
         statistics: &statistics,
-        source: &source,
         group_memory: Rc::clone(&group_memory),
     };
-    let reading = pin!(reader.serve(opened));
+    let reading = pin!(asked.stream().for_each_concurrent(None, |request| reader.answer(request)));
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
     // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);
@@ -247,14 +249,30 @@ impl Outlet<'_> {
 /// The source that a leaf finds in its task context. It must be `Send`, so it only passes requests on; the shard's own
 /// task reads the rows.
 struct ChunkRows {
-    opens: flume::Sender<Open>,
+    requests: flume::Sender<Request>,
+    part: Arc<Part>,
+}
+
+/// A fragment, or a part of one, in one of its executions.
+struct Part {
+    plan: Arc<dyn ExecutionPlan>,
+    /// The slots to read, sorted.
+    slots: Vec<Slot>,
     /// Answers from metadata, for the rows that were not read.
     facts: Mutex<Option<Vec<ScalarValue>>>,
     groups: Mutex<Option<BucketStates>>,
 }
 
+enum Request {
+    Rows(Open),
+    /// An operator waits for the shard's other tasks. It gets no answer if nobody wants its results.
+    Pause(flume::Sender<()>),
+}
+
 /// A leaf's request for rows.
 struct Open {
+    table: TableId,
+    part: Arc<Part>,
     projection: Vec<usize>,
     bounds: Vec<Bound>,
     want: meridian_fragment::Want,
@@ -263,11 +281,24 @@ struct Open {
     rows: flume::Sender<DataFusionResult<RecordBatch>>,
 }
 
+impl ChunkRows {
+    fn new(requests: flume::Sender<Request>, plan: &Arc<dyn ExecutionPlan>, slots: Vec<Slot>) -> Self {
+        let part = Part { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() };
+        Self { requests, part: Arc::new(part) }
+    }
+}
+
+fn canceled() -> DataFusionError {
+    DataFusionError::External(Box::new(Refusal::Canceled))
+}
+
 impl ChunkSource for ChunkRows {
     fn open(&self, leaf: &ChunkScanExec) -> DataFusionResult<SendableRecordBatchStream> {
         let (rows, receiver) = flume::bounded(LEAF_BATCHES_MAX);
         let schema = leaf.schema();
         let open = Open {
+            table: leaf.table(),
+            part: Arc::clone(&self.part),
             projection: leaf.projection().to_vec(),
             bounds: leaf.bounds().to_vec(),
             want: leaf.want().clone(),
@@ -275,18 +306,32 @@ impl ChunkSource for ChunkRows {
             schema: Arc::clone(&schema),
             rows,
         };
-        self.opens
-            .try_send(open)
-            .map_err(|_| DataFusionError::Internal("the chunk scan was executed twice".to_owned()))?;
+        self.requests.send(Request::Rows(open)).map_err(|_| canceled())?;
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, receiver.into_stream())))
     }
 
     fn facts(&self) -> Option<Vec<ScalarValue>> {
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.part.facts.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     fn groups(&self) -> DataFusionResult<Option<BucketStates>> {
-        Ok(self.groups.lock().unwrap_or_else(PoisonError::into_inner).take())
+        Ok(self.part.groups.lock().unwrap_or_else(PoisonError::into_inner).take())
+    }
+
+    fn slot_count(&self) -> usize {
+        self.part.slots.len()
+    }
+
+    fn part(&self, plan: &Arc<dyn ExecutionPlan>, slot: Option<usize>) -> Option<Arc<dyn ChunkSource>> {
+        let slots = slot.map_or_else(|| self.part.slots.clone(), |slot| vec![self.part.slots[slot]]);
+        Some(Arc::new(Self::new(self.requests.clone(), plan, slots)))
+    }
+
+    fn pause(&self) -> BoxFuture<'static, DataFusionResult<()>> {
+        let (go_on, answer) = flume::bounded(1);
+        // A request that cannot be sent is dropped, and so gets no answer.
+        drop(self.requests.send(Request::Pause(go_on)));
+        Box::pin(async move { answer.recv_async().await.map_err(|_| canceled()) })
     }
 }
 
@@ -296,7 +341,6 @@ struct LeafReader<'a> {
     work: &'a ScanWork,
     results: &'a flume::Sender<RecordBatch>,
     statistics: &'a RefCell<ScanStatistics>,
-    source: &'a ChunkRows,
     group_memory: Rc<MemoryReservation>,
 }
 
@@ -304,10 +348,22 @@ struct LeafReader<'a> {
 struct Enough;
 
 impl LeafReader<'_> {
-    async fn serve(self, opened: flume::Receiver<Open>) {
-        let Ok(open) = opened.recv_async().await else { return };
+    async fn answer(&self, request: Request) {
+        match request {
+            Request::Rows(open) => self.serve(open).await,
+            Request::Pause(go_on) => {
+                breathe_reading().await;
+                if !self.results.is_disconnected() {
+                    // Sending fails only if the plan has ended.
+                    let _ = go_on.send(());
+                }
+            }
+        }
+    }
+
+    async fn serve(&self, open: Open) {
         let bounds: Vec<_> = open.bounds.iter().filter_map(engine_bound).collect();
-        let any_of: Vec<_> = any_of(&self.work.plan).iter().filter_map(|bounds| engine_bounds(bounds)).collect();
+        let any_of: Vec<_> = any_of(&open.part.plan).iter().filter_map(|bounds| engine_bounds(bounds)).collect();
         if let meridian_fragment::Want::Sorted(order) = &open.want {
             return self.serve_sorted(order, bounds, any_of, &open).await;
         }
@@ -315,8 +371,9 @@ impl LeafReader<'_> {
         // need all of it, so plain rows are read.
         let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { Want::default() };
         let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
-        let top = top_rows(&self.work.plan);
-        for chunk in self.chunks_for(&want, top.as_ref()) {
+        let top = top_rows(&open.part.plan);
+        let step = open.part.plan.downcast_ref::<SurveyExec>().map_or(1, |survey| survey.steps().row_groups);
+        for chunk in self.chunks_for(&open, &want, top.as_ref()) {
             let mut bounds = bounds.clone();
             if let Some(top) = &top {
                 // The plan first processes the rows that it got. Then it knows a tighter bound.
@@ -325,7 +382,7 @@ impl LeafReader<'_> {
             }
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
             let read = match self.shard.scan_for(scan, want.clone()) {
-                Ok(stream) => self.read_chunk(stream.counted_in(&self.memory), &open).await,
+                Ok(stream) => self.read_chunk(stream.sampled(step, chunk.chunk).counted_in(&self.memory), &open).await,
                 Err(refusal) => self.hand_over(&open, Err(refusal)).await.map(|()| None),
             };
             match (read, &mut facts) {
@@ -344,7 +401,7 @@ impl LeafReader<'_> {
         }
         let answered = facts.filter(|facts| facts.pieces() > 0).map(|facts| answers(&facts, &open));
         match answered.transpose() {
-            Ok(answers) => *self.source.facts.lock().unwrap_or_else(PoisonError::into_inner) = answers,
+            Ok(answers) => *open.part.facts.lock().unwrap_or_else(PoisonError::into_inner) = answers,
             // Sending fails only if the plan wants no more rows.
             Err(error) => drop(open.rows.send_async(Err(error)).await),
         }
@@ -378,8 +435,12 @@ impl LeafReader<'_> {
         any_of: Vec<Vec<meridian_engine::Bound>>,
         open: &Open,
     ) {
-        let scans = self.work.chunks.iter().map(|chunk| self.scan_of(chunk, &bounds, &any_of, open)).collect();
-        let predicates = row_predicates(&self.work.plan).into_iter().map(series_predicate).collect();
+        let scan_of = |chunk| self.scan_of(chunk, &bounds, &any_of, open);
+        let scans: Vec<_> = self.chunks_of(open).into_iter().map(scan_of).collect();
+        if scans.is_empty() {
+            return;
+        }
+        let predicates = row_predicates(&open.part.plan).into_iter().map(series_predicate).collect();
         let order = order.to_vec();
         let scan = SortedScan { scans, order, predicates: Rc::new(predicates) };
         let mut stream = match self.shard.scan_sorted(scan) {
@@ -387,8 +448,9 @@ impl LeafReader<'_> {
             // Sending fails only if the plan wants no more rows.
             Err(refusal) => return drop(self.hand_over(open, Err(refusal)).await),
         };
+        let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next().await {
-            *self.statistics.borrow_mut() = stream.statistics();
+            self.count(&mut counted, stream.statistics());
             if self.hand_over(open, batch).await.is_err() {
                 return;
             }
@@ -396,13 +458,27 @@ impl LeafReader<'_> {
             // Lets the plan run: these rows may be all that it wants.
             give_turn().await;
         }
-        *self.statistics.borrow_mut() = stream.statistics();
+        self.count(&mut counted, stream.statistics());
+    }
+
+    /// Adds the work of a stream since it was last `counted`. Several leaves may read at the same time.
+    fn count(&self, counted: &mut ScanStatistics, now: ScanStatistics) {
+        let more = combined(now, std::mem::replace(counted, now), u64::saturating_sub);
+        self.statistics.replace_with(|all| combined(*all, more, u64::saturating_add));
+    }
+
+    /// The chunks of a leaf's table in the slots of its part.
+    fn chunks_of(&self, open: &Open) -> Vec<&ChunkRead> {
+        let is_read =
+            |(table, slot): &(TableId, Slot)| *table == open.table && open.part.slots.binary_search(slot).is_ok();
+        let chunks = self.work.chunks.iter().zip(self.work.cells.iter());
+        chunks.filter(|(_, cell)| is_read(cell)).map(|(chunk, _)| chunk).collect()
     }
 
     /// The chunks in the best order for reading. Searches for the last points or rows begin with the newest chunk.
     /// Chunk ids grow with time, except for rows that came late.
-    fn chunks_for(&self, want: &Want, top: Option<&TopRows>) -> Vec<&ChunkRead> {
-        let mut chunks: Vec<_> = self.work.chunks.iter().collect();
+    fn chunks_for(&self, open: &Open, want: &Want, top: Option<&TopRows>) -> Vec<&ChunkRead> {
+        let mut chunks = self.chunks_of(open);
         let newest_first = match want {
             Want::Series(search) => search.series.ends.last,
             Want::Buckets(search) => search.buckets.top.is_some_and(|top| top.newest),
@@ -416,26 +492,26 @@ impl LeafReader<'_> {
     }
 
     async fn read_chunk(&self, mut stream: ScanStream, open: &Open) -> Result<Option<Facts>, Enough> {
-        let before = *self.statistics.borrow();
+        let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next().await {
-            *self.statistics.borrow_mut() = sum(before, stream.statistics());
+            self.count(&mut counted, stream.statistics());
             self.hand_over(open, batch).await?;
             breathe_reading().await;
         }
-        *self.statistics.borrow_mut() = sum(before, stream.statistics());
+        self.count(&mut counted, stream.statistics());
         Ok(stream.take_facts())
     }
 
     fn engine_want(&self, open: &Open) -> Want {
         match &open.want {
             meridian_fragment::Want::Rows | meridian_fragment::Want::Sorted(_) => {
-                let predicates = row_predicates(&self.work.plan);
+                let predicates = row_predicates(&open.part.plan);
                 Want::Rows(Rc::new(predicates.into_iter().map(series_predicate).collect()))
             }
             meridian_fragment::Want::Series(series) => Want::Series(SeriesSearch::new(series.clone())),
             meridian_fragment::Want::Facts(facts) => Want::Facts(facts.clone()),
             // Groups can be built only if the whole predicate is known here. Otherwise plain rows are read.
-            meridian_fragment::Want::Buckets(buckets) => match key_predicate(&self.work.plan) {
+            meridian_fragment::Want::Buckets(buckets) => match key_predicate(&open.part.plan) {
                 Some(predicate) => {
                     let predicate = predicate.map(series_predicate);
                     Want::Buckets(BucketSearch::new(buckets.clone(), predicate, self.group_memory()))
@@ -462,7 +538,7 @@ impl LeafReader<'_> {
             buckets: Arc::new(states.buckets),
             measures: states.measures,
         });
-        *self.source.groups.lock().unwrap_or_else(PoisonError::into_inner) = states;
+        *open.part.groups.lock().unwrap_or_else(PoisonError::into_inner) = states;
         Ok(())
     }
 
@@ -548,22 +624,22 @@ fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> DataFusionResult<Reco
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), batch.columns().to_vec(), &options)?)
 }
 
-fn sum(a: ScanStatistics, b: ScanStatistics) -> ScanStatistics {
+fn combined(a: ScanStatistics, b: ScanStatistics, by: fn(u64, u64) -> u64) -> ScanStatistics {
     ScanStatistics {
-        rows_scanned: a.rows_scanned + b.rows_scanned,
-        rows_returned: a.rows_returned + b.rows_returned,
-        segments_scanned: a.segments_scanned + b.segments_scanned,
-        segments_pruned: a.segments_pruned + b.segments_pruned,
-        row_groups_scanned: a.row_groups_scanned + b.row_groups_scanned,
-        row_groups_pruned: a.row_groups_pruned + b.row_groups_pruned,
-        bytes_read: a.bytes_read + b.bytes_read,
+        rows_scanned: by(a.rows_scanned, b.rows_scanned),
+        rows_returned: by(a.rows_returned, b.rows_returned),
+        segments_scanned: by(a.segments_scanned, b.segments_scanned),
+        segments_pruned: by(a.segments_pruned, b.segments_pruned),
+        row_groups_scanned: by(a.row_groups_scanned, b.row_groups_scanned),
+        row_groups_pruned: by(a.row_groups_pruned, b.row_groups_pruned),
+        bytes_read: by(a.bytes_read, b.bytes_read),
     }
 }
 
 /// A predicate that fails on a series excludes nothing. The plain scan fails in the same way and reports the error.
 fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
     let columns = predicate.columns.clone();
-    SeriesPredicate { columns, test: Box::new(move |columns| predicate.test(columns).ok()) }
+    SeriesPredicate::new(columns, Box::new(move |columns| predicate.test(columns).ok()))
 }
 
 /// The answers as values of the plan, in the order of the leaf's facts.

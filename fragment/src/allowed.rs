@@ -15,19 +15,25 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 
 use crate::broadcast::BroadcastJoinExec;
+use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
+use crate::each_slot::EachSlotExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode};
 use crate::functions::{is_known_aggregate, is_known_scalar};
 use crate::gap_fill::GapFillExec;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
+use crate::portable_windows::is_portable_window;
+use crate::series_join::SeriesJoinExec;
+use crate::survey::SurveyExec;
 use crate::walk::TreeWalk;
+use crate::windows::is_window;
 
 /// Most messages that an expression may nest on its way to a shard. A decoder follows 100 levels, and each operator of
 /// a fragment takes two of them.
 const NESTING_MAX: usize = 70;
 
-/// Whether a shard may run this plan: allowed operators over one [`ChunkScanExec`], with functions that it knows.
+/// Whether a shard may run this plan: allowed operators over [`ChunkScanExec`]s, with functions that it knows.
 pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     let mut node = plan;
     loop {
@@ -36,7 +42,7 @@ pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
         match node.children().as_slice() {
             [] => return Ok(()),
             [child] => node = child,
-            // No allowed operator has two inputs.
+            [outer, inner] if node.is::<SeriesJoinExec>() => return check_allowed(outer).and(check_allowed(inner)),
             _ => return plan_err!("a fragment cannot hold {}", node.name()),
         }
     }
@@ -48,9 +54,9 @@ pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
 /// An operator that needs its whole input in one partition can be pushed down only when its input has just one.
 #[must_use]
 pub fn is_pushable(node: &dyn ExecutionPlan) -> bool {
-    // A final aggregate cannot spill on a shard. It moves only with gap filling, which can fall back to the gateway.
+    // A final aggregate cannot spill on a shard. It moves only with whole slots, which can fall back to the gateway.
     let is_final = node.downcast_ref::<AggregateExec>().is_some_and(|node| *node.mode() == AggregateMode::Final);
-    if is_final || node.is::<GapFillExec>() {
+    if is_final || node.is::<GapFillExec>() || is_window(node) {
         return false;
     }
     !node.is::<ChunkScanExec>() && check_operator(node).is_ok() && check_functions(node).is_ok() && {
@@ -75,8 +81,8 @@ fn works_per_partition(node: &dyn ExecutionPlan) -> bool {
 fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
     let allowed = match node.downcast_ref::<AggregateExec>() {
         Some(aggregate) => {
-            use AggregateMode::{Final, Partial, Single, SinglePartitioned};
-            matches!(aggregate.mode(), Partial | Final | Single | SinglePartitioned)
+            use AggregateMode::{Final, Partial, PartialReduce, Single, SinglePartitioned};
+            matches!(aggregate.mode(), Partial | PartialReduce | Final | Single | SinglePartitioned)
         }
         None => {
             node.is::<ChunkScanExec>()
@@ -84,8 +90,13 @@ fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
                 || node.is::<BucketAggregateExec>()
                 || node.is::<FirstRowsExec>()
                 || node.is::<GapFillExec>()
+                || node.is::<EachSlotExec>()
+                || node.is::<SeriesJoinExec>()
+                || is_portable_window(node)
                 || node.is::<FilterExec>()
                 || node.is::<BroadcastJoinExec>()
+                || node.is::<BroadcastHashJoinExec>()
+                || node.is::<SurveyExec>()
                 || node.is::<ProjectionExec>()
                 || node.is::<SortExec>()
                 || node.is::<LocalLimitExec>()

@@ -254,7 +254,7 @@ pub(crate) fn joined_schema(input: &Schema, rows: &Schema) -> Schema {
 }
 
 /// Lets the shard run its other tasks.
-async fn yield_now() {
+pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {

@@ -9,43 +9,38 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBat
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::eq;
 use arrow::compute::{CastOptions, cast_with_options, nullif};
-use arrow::datatypes::{
-    DataType, Decimal128Type, Decimal256Type, IntervalMonthDayNano, Schema, SchemaRef, TimeUnit, i256,
-};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Schema, SchemaRef, TimeUnit, i256};
 use arrow::util::display::FormatOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
+use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::expressions::{CastExpr, Column, Literal};
-use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr, conjunction};
+use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
-use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
-use datafusion::scalar::ScalarValue;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
-use meridian_proto::time::BUCKET_ORIGIN_US;
 
 use crate::bound::{self, Bound, exact_bound_of};
-use crate::leaf::{ChunkScanExec, ChunkSource, leaf_of, source_of};
+use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
 use crate::operator_methods;
-use crate::trace::{Predicate, Trace, columns_of, trace, with_leaf};
+use crate::trace::{Derived, Predicate, Trace, columns_of, derived, trace, with_leaf};
 use crate::walk::TreeWalk;
 use crate::want::{Buckets, Grid, Measure, Top, Want};
 
-const US_PER_DAY: i64 = 86_400_000_000;
-
 /// One column of the partial aggregate's output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 enum StateColumn {
     /// A column of the key, by its position there.
     Key(usize),
     Bucket,
+    /// An expression of the bucket's start, such as its month. Several buckets may have the same value.
+    OfBucket(Arc<dyn PhysicalExpr>, DataType),
     /// A measure, by its position in the list.
     Measure(usize),
     /// The number of values in an average. NULL instead of 0, since the final aggregate then returns NULL.
@@ -126,8 +121,10 @@ fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>)
         bounds: Vec::new(),
         others: Vec::new(),
     };
+    let exact = trace.predicates.iter().filter_map(|(predicate, columns)| exact_bound_of(predicate, columns));
+    let bounds = bound::intersect(trace.leaf.bounds(), exact.filter(|bound| trace.leaf.fits(bound)).collect());
     for (expr, _) in group.expr() {
-        question.add_group(expr, node.input())?;
+        question.add_group(derived(expr, node.input())?, &bounds)?;
     }
     for function in node.aggr_expr() {
         question.add_function(function, trace)?;
@@ -150,26 +147,27 @@ fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>)
 }
 
 impl Question<'_> {
-    fn add_group(&mut self, expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<()> {
-        match source_of_group(expr, input)? {
-            GroupSource::Column(column) => {
-                let known = self.buckets.key.iter().position(|known| *known == column);
-                let at = known.unwrap_or(self.buckets.key.len());
-                if known.is_none() {
-                    self.buckets.key.push(column);
-                }
-                self.columns.push(StateColumn::Key(at));
-            }
-            GroupSource::Bucket { time, grid } => {
-                let is_time = self.buckets.time == usize::MAX || self.buckets.time == time;
-                if !is_time || self.buckets.grid.is_some_and(|known| known != grid) {
-                    return None;
-                }
-                self.buckets.time = time;
-                self.buckets.grid = Some(grid);
-                self.columns.push(StateColumn::Bucket);
-            }
+    fn add_group(&mut self, group: Derived, bounds: &[Bound]) -> Option<()> {
+        let Derived { column, expr, steps, has_only_steps } = group;
+        if expr.is::<Column>() {
+            let known = self.buckets.key.iter().position(|known| *known == column);
+            self.columns.push(StateColumn::Key(known.unwrap_or(self.buckets.key.len())));
+            self.buckets.key.extend(known.is_none().then_some(column));
+            return Some(());
         }
+        let earliest = bounds.iter().find(|bound| bound.column == column).and_then(|bound| bound.min.as_ref());
+        let steps = steps?;
+        let grain = steps.grain(earliest)?;
+        let grid = Grid { width: grain.width, origin: grain.origin };
+        let is_time = self.buckets.time == usize::MAX || self.buckets.time == column;
+        if !is_time || self.buckets.grid.is_some_and(|known| known != grid) {
+            return None;
+        }
+        (self.buckets.time, self.buckets.grid) = (column, Some(grid));
+        self.columns.push(match grain.is_start && has_only_steps {
+            true => StateColumn::Bucket,
+            false => StateColumn::OfBucket(expr, steps.column_type().clone()),
+        });
         Some(())
     }
 
@@ -262,89 +260,6 @@ fn is_number(data_type: &DataType) -> bool {
     )
 }
 
-enum GroupSource {
-    Column(usize),
-    Bucket { time: usize, grid: Grid },
-}
-
-/// The source of a grouping expression in the leaf.
-fn source_of_group(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<GroupSource> {
-    if let Some(function) = expr.downcast_ref::<ScalarFunctionExpr>() {
-        let [width, time, others @ ..] = function.args() else { return None };
-        let GroupSource::Column(time) = source_of_group(time, input)? else { return None };
-        let value =
-            |expr: &Arc<dyn PhysicalExpr>| expr.downcast_ref::<Literal>().map(|literal| literal.value().clone());
-        let others = others.iter().map(value).collect::<Option<Vec<_>>>()?;
-        let grid = grid_of(function.fun().name(), &value(width)?, &others)?;
-        return Some(GroupSource::Bucket { time, grid });
-    }
-    let index = expr.downcast_ref::<Column>()?.index();
-    if let Some(leaf) = input.downcast_ref::<ChunkScanExec>() {
-        return leaf.projection().get(index).copied().map(GroupSource::Column);
-    }
-    if let Some(projection) = input.downcast_ref::<ProjectionExec>() {
-        return source_of_group(&projection.expr().get(index)?.expr, projection.input());
-    }
-    let filter = input.downcast_ref::<FilterExec>()?;
-    let index = match filter.projection() {
-        Some(projection) => *projection.get(index)?,
-        None => index,
-    };
-    let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new("", index));
-    source_of_group(&column, filter.input())
-}
-
-/// The buckets of `time_bucket`, if all have the same length. An origin, an offset and the zone UTC are supported.
-fn grid_of(function: &str, width: &ScalarValue, others: &[ScalarValue]) -> Option<Grid> {
-    if function != "time_bucket" {
-        return None;
-    }
-    let (width, origin) = match width {
-        ScalarValue::IntervalMonthDayNano(Some(width)) => (fixed_us(*width)?, origin_of(others)?),
-        _ => {
-            let offset = match others {
-                [] => 0,
-                [offset] => integer(offset)?,
-                _ => return None,
-            };
-            (integer(width)?, offset)
-        }
-    };
-    (width > 0).then_some(Grid { width, origin })
-}
-
-fn integer(value: &ScalarValue) -> Option<i64> {
-    match value {
-        ScalarValue::Int16(value) => value.map(i64::from),
-        ScalarValue::Int32(value) => value.map(i64::from),
-        ScalarValue::Int64(value) => *value,
-        _ => None,
-    }
-}
-
-/// The interval in microseconds; `None` if its length depends on the calendar.
-fn fixed_us(interval: IntervalMonthDayNano) -> Option<i64> {
-    let IntervalMonthDayNano { months: 0, days, nanoseconds } = interval else { return None };
-    i64::from(days).checked_mul(US_PER_DAY)?.checked_add(nanoseconds / 1000)
-}
-
-/// The origin of the buckets, from the arguments of `time_bucket` after the time.
-fn origin_of(others: &[ScalarValue]) -> Option<i64> {
-    let others = match others {
-        [ScalarValue::Utf8(Some(zone)), others @ ..] if zone.eq_ignore_ascii_case("utc") => others,
-        others => others,
-    };
-    match others {
-        [] => Some(BUCKET_ORIGIN_US),
-        [ScalarValue::TimestampMicrosecond(Some(origin), _)] => {
-            (*origin != i64::MIN && *origin != i64::MAX).then_some(*origin)
-        }
-        // An offset is subtracted from the time and added to the bucket's start. That is the same as a shifted origin.
-        [ScalarValue::IntervalMonthDayNano(Some(offset))] => BUCKET_ORIGIN_US.checked_add(fixed_us(*offset)?),
-        _ => None,
-    }
-}
-
 /// Whether the buckets of a type can be found by integer arithmetic.
 fn has_grid(data_type: &DataType) -> bool {
     use DataType::{Int16, Int32, Int64, Timestamp};
@@ -383,7 +298,7 @@ impl BucketAggregateExec {
     /// Whether a column of the output is the bucket of time.
     #[must_use]
     pub fn is_bucket(&self, column: usize) -> bool {
-        self.columns.get(column) == Some(&StateColumn::Bucket)
+        matches!(self.columns.get(column), Some(StateColumn::Bucket))
     }
 
     /// The same aggregate, for only those groups that lie at one end of time.
@@ -486,12 +401,16 @@ fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef)
     for (column, field) in columns.iter().zip(schema.fields()) {
         let array = match column {
             StateColumn::Key(at) => states.keys.get(*at),
-            StateColumn::Bucket => Some(&states.buckets),
+            StateColumn::Bucket | StateColumn::OfBucket(..) => Some(&states.buckets),
             StateColumn::Measure(at) | StateColumn::AverageCount(at) => states.measures.get(*at),
         };
         let Some(array) = array else { return internal_err!("groups without {}", field.name()) };
         let array = match column {
             StateColumn::AverageCount(_) => nullif(array, &eq(array, &Int64Array::new_scalar(0))?)?,
+            StateColumn::OfBucket(expr, time) => {
+                let starts = RecordBatch::try_from_iter([("start", cast_with_options(array, time, &STRICT)?)])?;
+                expr.evaluate(&starts)?.into_array(rows)?
+            }
             _ => Arc::clone(array),
         };
         arrays.push(match (array.data_type(), field.data_type()) {
@@ -505,6 +424,20 @@ fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef)
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     Ok(Some(RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)?))
+}
+
+/// Merges the states of buckets that belong to one group, so that each group leaves the shard once.
+fn merged(
+    states: RecordBatch,
+    partial: &Arc<dyn ExecutionPlan>,
+    context: Arc<TaskContext>,
+) -> Result<SendableRecordBatchStream> {
+    let Some(partial) = partial.downcast_ref::<AggregateExec>() else { return internal_err!("states of no aggregate") };
+    let input = MemorySourceConfig::try_new_exec(&[vec![states]], partial.schema(), None)?;
+    let (groups, functions, filters) = (partial.group_expr().as_final(), partial.aggr_expr(), partial.filter_expr());
+    let mode = AggregateMode::PartialReduce;
+    AggregateExec::try_new(mode, groups, functions.to_vec(), filters.to_vec(), input, partial.input_schema())?
+        .execute(0, context)
 }
 
 /// A value that does not fit the target type is an error, not NULL.
@@ -582,15 +515,18 @@ impl ExecutionPlan for BucketAggregateExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let source = source_of(&context)?;
-        let (schema, columns) = (self.schema(), self.columns.clone());
-        let rest = self.input.execute(partition, context)?;
+        let (partial, columns) = (Arc::clone(&self.input), self.columns.clone());
+        let rest = self.input.execute(partition, Arc::clone(&context))?;
         // The leaf has read everything only when the aggregate has ended.
-        let last = {
-            let schema = Arc::clone(&schema);
-            stream::once(async move { states(source.as_ref(), &columns, &schema) })
-                .filter_map(|states| std::future::ready(states.transpose()))
-        };
-        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rest.chain(last))))
+        let last = stream::once(async move {
+            match states(source.as_ref(), &columns, &partial.schema())? {
+                Some(states) if columns.iter().any(|column| matches!(column, StateColumn::OfBucket(..))) => {
+                    merged(states, &partial, context).map(StreamExt::boxed)
+                }
+                states => Ok(stream::iter(states.map(Ok)).boxed()),
+            }
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rest.chain(last.try_flatten()))))
     }
 }
 

@@ -1,6 +1,8 @@
 //! Fragments as bytes: the messages of datafusion-proto, with our leaf as an extension node.
 
 mod join;
+mod hash_join;
+mod series;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +15,7 @@ use bytes::Bytes;
 use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::execution::TaskContext;
 use datafusion::execution::runtime_env::RuntimeEnv;
-use datafusion::logical_expr::Operator;
+use datafusion::logical_expr::{AggregateUDF, Operator};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::BinaryExpr;
 use datafusion::physical_plan::ExecutionPlan;
@@ -33,7 +35,9 @@ use prost::Message;
 use crate::allowed::check_allowed;
 use crate::bound::Bound;
 use crate::broadcast::BroadcastJoinExec;
+use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
+use crate::each_slot::EachSlotExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 use crate::functions;
 use crate::gap_fill::GapFillExec;
@@ -41,6 +45,8 @@ use crate::gap_fill::message::Gaps;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 use crate::schemas::{decode_schema, encode_schema};
+use crate::series_join::SeriesJoinExec;
+use crate::survey::{Steps, SurveyExec};
 use crate::want::{Buckets, Ends, Fact, Grid, Measure, Series, SortColumn, Top, Want};
 
 /// Length up to which a plan cannot be nested deeper than a decoder follows. That is 100 levels, and each has at least
@@ -142,11 +148,12 @@ fn checked(expr: &Arc<dyn PhysicalExpr>) -> Option<Arc<dyn PhysicalExpr>> {
 }
 
 fn check_kind(node: &PhysicalPlanNode) -> Result<()> {
-    use PhysicalPlanType::{Aggregate, Extension, Filter, GlobalLimit, LocalLimit, Projection, Sort};
+    use PhysicalPlanType::{Aggregate, Extension, Filter, GlobalLimit, LocalLimit, Projection, Sort, Window};
     match &node.physical_plan_type {
         Some(Extension(_) | Filter(_) | Projection(_) | Aggregate(_) | Sort(_) | LocalLimit(_) | GlobalLimit(_)) => {
             Ok(())
         }
+        Some(Window(_)) => Ok(()),
         Some(other) => {
             let text = format!("{other:?}");
             plan_err!("a fragment cannot hold {}", text.split('(').next().unwrap_or_default())
@@ -448,6 +455,9 @@ fn narrow(position: usize) -> Result<u32> {
 
 /// The encoding of the aggregate of buckets. That of the aggregate of metadata is empty.
 const BUCKETS: &[u8] = b"b";
+const EACH_SLOT: &[u8] = b"e";
+/// Travels beside the name of an aggregate in its form for moving frames.
+const MOVING: &[u8] = b"m";
 
 /// The encoding of first rows, after one byte for the kind of operator.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -490,6 +500,7 @@ impl From<FirstSort> for KeySort {
 
 const FIRST: u8 = b'f';
 const GAPS: u8 = b'g';
+const SURVEY: u8 = b'v';
 
 impl First {
     fn encode_node(
@@ -532,8 +543,8 @@ impl First {
     }
 }
 
-/// Our own operators as extension nodes: the leaf, the aggregates of metadata and of buckets, first rows and gap
-/// filling. All but the leaf have one input. Functions travel by name and are looked up in the decoding context.
+/// Our own operators as extension nodes: the leaf, the aggregates of metadata and of buckets, first rows, gap
+/// filling, joins and slots. Functions travel by name and are looked up in the decoding context.
 #[derive(Debug, Default)]
 struct Codec {
     /// Length of the encoded leaf.
@@ -541,6 +552,18 @@ struct Codec {
 }
 
 impl PhysicalExtensionCodec for Codec {
+    fn try_decode_udaf(&self, name: &str, bytes: &[u8]) -> Result<Arc<AggregateUDF>> {
+        let function = functions::moving_aggregate(name).filter(|_| bytes == MOVING);
+        function.map_or_else(|| plan_err!("a fragment cannot hold the function {name}"), Ok)
+    }
+
+    fn try_encode_udaf(&self, function: &AggregateUDF, bytes: &mut Vec<u8>) -> Result<()> {
+        if functions::is_moving_aggregate(function) {
+            bytes.extend_from_slice(MOVING);
+        }
+        Ok(())
+    }
+
     fn try_decode(
         &self,
         bytes: &[u8],
@@ -548,6 +571,10 @@ impl PhysicalExtensionCodec for Codec {
         context: &TaskContext,
         converter: &dyn PhysicalProtoConverterExtension,
     ) -> Result<Arc<dyn ExecutionPlan>> {
+        if let ([outer, inner], Some((&series::KIND, bytes))) = (inputs, bytes.split_first()) {
+            let context = PhysicalPlanDecodeContext::new(context, self);
+            return Ok(Arc::new(series::decode(bytes, (outer, inner), &context, converter)?));
+        }
         let [input] = inputs else {
             if !inputs.is_empty() {
                 return plan_err!("a chunk scan has no inputs");
@@ -564,9 +591,16 @@ impl PhysicalExtensionCodec for Codec {
             Some((&join::KIND, bytes)) => {
                 Arc::new(join::decode(bytes, input, &PhysicalPlanDecodeContext::new(context, self), converter)?)
             }
+            Some((&hash_join::KIND, bytes)) => {
+                Arc::new(hash_join::decode(bytes, input, &PhysicalPlanDecodeContext::new(context, self), converter)?)
+            }
+            Some((&SURVEY, bytes)) => {
+                Arc::new(SurveyExec::new(Arc::clone(input), Steps::decode(bytes).map_err(|error| unreadable(&error))?))
+            }
             Some((&GAPS, bytes)) => {
                 Arc::new(Gaps::decode(bytes).map_err(|error| unreadable(&error))?.over(Arc::clone(input))?)
             }
+            _ if bytes == EACH_SLOT => Arc::new(EachSlotExec::new(Arc::clone(input))),
             _ if bytes == BUCKETS => Arc::new(BucketAggregateExec::try_new(Arc::clone(input))?),
             Some(_) => return plan_err!("an operator of an unknown kind"),
         })
@@ -585,6 +619,13 @@ impl PhysicalExtensionCodec for Codec {
             bytes.extend_from_slice(BUCKETS);
             return Ok(());
         }
+        if node.is::<EachSlotExec>() {
+            bytes.extend_from_slice(EACH_SLOT);
+            return Ok(());
+        }
+        if let Some(node) = node.downcast_ref::<SeriesJoinExec>() {
+            return series::encode(node, bytes, self, converter);
+        }
         if let Some(gaps) = node.downcast_ref::<GapFillExec>() {
             bytes.push(GAPS);
             bytes.extend(Gaps::of(gaps)?.encode_to_vec());
@@ -592,6 +633,14 @@ impl PhysicalExtensionCodec for Codec {
         }
         if let Some(first) = node.downcast_ref::<FirstRowsExec>() {
             return First::encode_node(first, bytes, self, converter);
+        }
+        if let Some(node) = node.downcast_ref::<BroadcastHashJoinExec>() {
+            return hash_join::encode(node, bytes, self, converter);
+        }
+        if let Some(survey) = node.downcast_ref::<SurveyExec>() {
+            bytes.push(SURVEY);
+            bytes.extend(survey.steps().encode_to_vec());
+            return Ok(());
         }
         if let Some(node) = node.downcast_ref::<BroadcastJoinExec>() {
             return join::encode(node, bytes, self, converter);

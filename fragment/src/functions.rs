@@ -7,25 +7,30 @@ use std::sync::{Arc, LazyLock};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::execution::TaskContext;
 use datafusion::execution::runtime_env::RuntimeEnv;
-use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF, WindowUDF};
 use datafusion::prelude::SessionConfig;
 
 use crate::fit_numeric::FIT_NUMERIC;
+use crate::key_filter::MAY_BE_KEY;
 use crate::only_one::ONLY_ONE;
 
 struct Functions {
     scalar: HashMap<String, Arc<ScalarUDF>>,
     aggregate: HashMap<String, Arc<AggregateUDF>>,
+    window: HashMap<String, Arc<WindowUDF>>,
 }
 
 // Later entries win: a hyperfunction replaces DataFusion's function of the same name.
 static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
-    let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new() };
+    let window = SessionStateDefaults::default_window_functions().into_iter();
+    let window = window.map(|function| (function.name().to_owned(), function)).collect();
+    let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new(), window };
     let scalar = SessionStateDefaults::default_scalar_functions().into_iter();
-    for function in scalar
-        .chain(meridian_hyperfunctions::scalar_functions())
-        .chain([Arc::clone(&ONLY_ONE), Arc::clone(&FIT_NUMERIC)])
-    {
+    for function in scalar.chain(meridian_hyperfunctions::scalar_functions()).chain([
+        Arc::clone(&ONLY_ONE),
+        Arc::clone(&FIT_NUMERIC),
+        Arc::clone(&MAY_BE_KEY),
+    ]) {
         for alias in function.aliases() {
             functions.scalar.insert(alias.clone(), Arc::clone(&function));
         }
@@ -56,6 +61,19 @@ pub fn is_known_aggregate(function: &AggregateUDF) -> bool {
     known.as_ref() == function || in_order(known).is_some_and(|variant| variant == *function)
 }
 
+/// The form for moving frames of the aggregate with this name.
+pub(crate) fn moving_aggregate(name: &str) -> Option<Arc<AggregateUDF>> {
+    FUNCTIONS.aggregate.get(name).map(meridian_hyperfunctions::over_moving_frame)
+}
+
+pub(crate) fn is_moving_aggregate(function: &AggregateUDF) -> bool {
+    moving_aggregate(function.name()).is_some_and(|known| known.as_ref() == function)
+}
+
+pub(crate) fn is_known_window(function: &WindowUDF) -> bool {
+    FUNCTIONS.window.get(function.name()).is_some_and(|known| known.as_ref() == function)
+}
+
 /// The variant by which the optimizer replaces an aggregate whose input already has the order of its ORDER BY.
 fn in_order(function: &AggregateUDF) -> Option<AggregateUDF> {
     function.clone().with_beneficial_ordering(true).ok().flatten()
@@ -70,7 +88,7 @@ pub(crate) fn context(config: SessionConfig, runtime: Arc<RuntimeEnv>) -> TaskCo
         FUNCTIONS.scalar.clone(),
         HashMap::new(),
         FUNCTIONS.aggregate.clone(),
-        HashMap::new(),
+        FUNCTIONS.window.clone(),
         runtime,
     )
 }

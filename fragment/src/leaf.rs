@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
@@ -18,6 +20,7 @@ use datafusion::physical_plan::filter_pushdown::{ChildPushdownResult, FilterPush
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use datafusion::prelude::SessionConfig;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 use meridian_proto::{SchemaVersion, TableId};
 
 use crate::bound::{Bound, bounds_of, intersect};
@@ -54,6 +57,22 @@ pub trait ChunkSource: Send + Sync {
     fn groups(&self) -> Result<Option<BucketStates>> {
         Ok(None)
     }
+
+    /// The number of sets of whole slots into which [`Self::part`] can divide the chunks.
+    fn slot_count(&self) -> usize {
+        1
+    }
+
+    /// The source for a part of the fragment, which may skip rows that the part's filters reject. With a `slot` below
+    /// [`Self::slot_count`] it has only that slot's rows. `None`: this source serves all parts.
+    fn part(&self, _plan: &Arc<dyn ExecutionPlan>, _slot: Option<usize>) -> Option<Arc<dyn ChunkSource>> {
+        None
+    }
+
+    /// Lets other tasks run. Fails if nobody wants the results any more.
+    fn pause(&self) -> BoxFuture<'static, Result<()>> {
+        give_turn()
+    }
 }
 
 /// Groups that a leaf has aggregated, one row each.
@@ -74,6 +93,37 @@ pub(crate) fn source_of(context: &TaskContext) -> Result<Arc<dyn ChunkSource>> {
         Some(source) => Ok(Arc::clone(&source.0)),
         None => exec_err!("a chunk scan runs on a data node only"),
     }
+}
+
+/// Rows of a batch within a part of a fragment. A top-N above the part may want shorter ones for itself.
+pub(crate) const PART_BATCH_ROWS: usize = 8192;
+
+/// The context for executing a part of a fragment; see [`ChunkSource::part`]. At the gateway it is the same context.
+pub(crate) fn context_of_part(
+    context: &Arc<TaskContext>,
+    plan: &Arc<dyn ExecutionPlan>,
+    slot: Option<usize>,
+) -> Arc<TaskContext> {
+    match context.session_config().get_extension::<Source>().and_then(|source| source.0.part(plan, slot)) {
+        Some(source) => task_context(source, context.runtime_env(), PART_BATCH_ROWS),
+        None => Arc::clone(context),
+    }
+}
+
+/// A pause of an operator that may compute for long without reading; see [`ChunkSource::pause`].
+pub(crate) fn pause(context: &TaskContext) -> BoxFuture<'static, Result<()>> {
+    context.session_config().get_extension::<Source>().map_or_else(give_turn, |source| source.0.pause())
+}
+
+fn give_turn() -> BoxFuture<'static, Result<()>> {
+    let mut was_given = false;
+    Box::pin(poll_fn(move |task| {
+        if std::mem::replace(&mut was_given, true) {
+            return Poll::Ready(Ok(()));
+        }
+        task.waker().wake_by_ref();
+        Poll::Pending
+    }))
 }
 
 /// Rows after which a partial aggregate checks whether it combines any. If hardly two rows share a group, it passes the
@@ -106,7 +156,16 @@ pub fn task_context(source: Arc<dyn ChunkSource>, runtime: Arc<RuntimeEnv>, batc
     ))
 }
 
-/// The leaf of a checked fragment, in which every operator has one input.
+/// The leaves of a fragment, from left to right.
+#[must_use]
+pub fn leaves_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<&ChunkScanExec> {
+    match plan.downcast_ref::<ChunkScanExec>() {
+        Some(leaf) => vec![leaf],
+        None => plan.children().into_iter().flat_map(leaves_of).collect(),
+    }
+}
+
+/// The leaf of a fragment; `None` if it has several.
 #[must_use]
 pub fn leaf_of(plan: &Arc<dyn ExecutionPlan>) -> Option<&ChunkScanExec> {
     let mut node = plan;
@@ -187,6 +246,12 @@ impl ChunkScanExec {
             _ => Arc::clone(&self.properties),
         };
         Ok(Self { want, properties, ..self.bounded(Vec::new()) })
+    }
+
+    /// The plain leaf with the same columns and bounds.
+    pub fn unsorted(&self) -> Result<Self> {
+        let (schema, projection) = (Arc::clone(&self.table_schema), self.projection.clone());
+        Self::try_new(self.table, self.schema_version, schema, projection, self.bounds.clone())
     }
 
     /// The properties of a sorted leaf. Refuses an order by a column that is not in the output, since no operator could

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
+use crate::walk::TreeWalk;
+
 /// A fragment that several shards may execute at the same time, and again.
 pub struct SharedFragment(Arc<dyn ExecutionPlan>);
 
@@ -13,17 +15,8 @@ impl SharedFragment {
     /// keeps the bound that it found.
     #[must_use]
     pub fn of(plan: &Arc<dyn ExecutionPlan>) -> Option<Self> {
-        let mut node = plan;
-        loop {
-            if node.is::<SortExec>() {
-                return None;
-            }
-            match node.children().as_slice() {
-                [] => return Some(Self(Arc::clone(plan))),
-                [child] => node = child,
-                _ => return None,
-            }
-        }
+        let has_sort = plan.exists(|node| Ok(node.is::<SortExec>())).unwrap_or(true);
+        (!has_sort).then(|| Self(Arc::clone(plan)))
     }
 
     #[must_use]

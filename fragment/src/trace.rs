@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::expressions::{Column, Literal};
 use datafusion::physical_expr::utils::collect_columns;
-use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
+use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr, split_conjunction};
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
+use meridian_hyperfunctions::steps::TimeSteps;
 
 use crate::leaf::ChunkScanExec;
 use crate::walk::TreeWalk;
@@ -61,6 +62,54 @@ pub(crate) fn columns_of(expr: &Arc<dyn PhysicalExpr>, columns: &[Option<usize>]
         return None;
     }
     collect_columns(expr).iter().map(|column| columns.get(column.index()).copied().flatten()).collect()
+}
+
+/// An expression that mentions one column of the table, once.
+pub(crate) struct Derived {
+    pub column: usize,
+    /// The expression over a batch that has only that column.
+    pub expr: Arc<dyn PhysicalExpr>,
+    /// The innermost calls that keep the order of times; `None` if the column holds no times.
+    pub steps: Option<TimeSteps>,
+    /// Whether these calls are the whole expression.
+    pub has_only_steps: bool,
+}
+
+/// Follows an expression over the rows of `input` down to the leaf.
+pub(crate) fn derived(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<Derived> {
+    if let Some(column) = expr.downcast_ref::<Column>() {
+        return derived_column(column.index(), input);
+    }
+    let mut children: Vec<_> = expr.children().into_iter().cloned().collect();
+    let mut varying = children.iter().enumerate().filter(|(_, child)| !child.is::<Literal>());
+    let (Some((at, child)), None, false) = (varying.next(), varying.next(), expr.is_volatile_node()) else {
+        return None;
+    };
+    let inner = derived(child, input)?;
+    let constants: Vec<_> = children.iter().map(|child| child.downcast_ref::<Literal>().map(Literal::value)).collect();
+    let call = expr.downcast_ref::<ScalarFunctionExpr>().filter(|_| inner.has_only_steps);
+    let longer = call.zip(inner.steps.as_ref()).and_then(|(call, steps)| steps.then(call.fun(), &constants));
+    children[at] = inner.expr;
+    let expr = Arc::clone(expr).with_new_children(children).ok()?;
+    Some(Derived { column: inner.column, expr, has_only_steps: longer.is_some(), steps: longer.or(inner.steps) })
+}
+
+fn derived_column(index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<Derived> {
+    if let Some(leaf) = input.downcast_ref::<ChunkScanExec>() {
+        let column = *leaf.projection().get(index)?;
+        let field = leaf.table_schema().field(column);
+        let (expr, steps) = (Arc::new(Column::new(field.name(), 0)), TimeSteps::of(field.data_type()));
+        return Some(Derived { column, expr, steps, has_only_steps: true });
+    }
+    if let Some(projection) = input.downcast_ref::<ProjectionExec>() {
+        return derived(&projection.expr().get(index)?.expr, projection.input());
+    }
+    let filter = input.downcast_ref::<FilterExec>()?;
+    let index = match filter.projection() {
+        Some(projection) => *projection.get(index)?,
+        None => index,
+    };
+    derived_column(index, filter.input())
 }
 
 /// The same plan over another leaf with the same columns and properties.

@@ -286,6 +286,7 @@ fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
         "select host, avg(v) from t where time < '1970-01-02T00:00:00Z' and host in ('a', 'b') group by host"
     ));
     assert!(is_chosen("select avg(v) from t where host = 'host_3'"));
+    assert!(is_chosen("select time_bucket('1 month', time), avg(v) from t group by 1"));
     for sql in [
         "select n, avg(v) from t group by n",
         "select host, avg(v) from t where v > 5 group by host",
@@ -294,7 +295,6 @@ fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
         "select host, avg(distinct v) from t group by host",
         "select host, avg(v) filter (where n > 3) from t group by host",
         "select host, last(v, n) from t group by host",
-        "select time_bucket('1 month', time), avg(v) from t group by 1",
         "select time_bucket('1 day', time, 'Europe/Berlin'), avg(v) from t group by 1",
         "select time_bucket('1 day', time), time_bucket('1 hour', time), avg(v) from t group by 1, 2",
         "select host, avg(v) from t where host = 'a' or time < '1970-01-02T00:00:00Z' group by host",
@@ -373,7 +373,7 @@ fn a_foreign_operator_is_refused_by_name() {
     assert!(!is_pushable(coalesce.as_ref()));
     refused(&coalesce, "CoalescePartitionsExec");
     refused(&plan("select a.n from t a join t b on a.n = b.n"), "HashJoin");
-    refused(&plan("select row_number() over (order by n) from t"), "WindowAgg");
+    refused(&plan("select lag(n) ignore nulls over (order by n) from t"), "WindowAgg");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
 };
 use meridian_proto::SqlType;
 
+use crate::distinct_texts::by_distinct_texts;
 use crate::failures::no_such_function;
 use crate::properties::Properties;
 use crate::string_budget::{check_spread, column_of};
@@ -304,10 +305,12 @@ impl ScalarUDFImpl for Function {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
-        let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
-        let types: Vec<_> = columns.iter().map(|column| column.data_type().clone()).collect();
+        let types: Vec<_> = args.args.iter().map(ColumnarValue::data_type).collect();
         let Some((form, _)) = self.form(&types) else { return internal_err!("{} of {types:?}", self.name) };
-        let result = (form.run)(&columns)?;
+        let result = match by_distinct_texts(&args.args, form.run)? {
+            Some(result) => result,
+            None => (form.run)(&args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?)?,
+        };
         if whole {
             let value = ScalarValue::try_from_array(&result, 0)?;
             check_spread(&value, args.number_rows)?;

@@ -7,6 +7,7 @@
 pub mod failures;
 pub mod string_budget;
 pub mod properties;
+mod distinct_texts;
 mod form;
 
 mod number;
@@ -20,16 +21,17 @@ mod nulls;
 mod aggregate;
 pub mod toolkit;
 
+pub use aggregate::decimal_sums::SUMMED_DIGITS_MAX;
 pub use aggregate::moving::over_moving_frame;
 pub use array::bounded;
-pub use number::{arithmetic, numerics};
+pub use number::{arithmetic, decimals, numerics};
 pub use text::expressions::crate_pattern;
 pub use text::quoting::quote_identifier;
 pub use text::texts;
 pub use time::bucket::{add_interval, add_interval_in};
 pub use time::bucket_range::BucketRange;
 pub use time::grid::BucketGrid;
-pub use time::{gaps, modifiers, parts, times};
+pub use time::{gaps, modifiers, parts, steps, times};
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -99,5 +101,6 @@ pub fn is_total(function: &ScalarUDF) -> bool {
         .or_else(|| stated_by::<time::make::Make>(function))
         .or_else(|| stated_by::<text::bytes::ByteFunction>(function))
         .or_else(|| stated_by::<number::arithmetic::Arithmetic>(function))
+        .or_else(|| stated_by::<number::decimals::DecimalArithmetic>(function))
         .map_or_else(|| OF_DATAFUSION.contains(&function.name()), Properties::is_total)
 }

@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
 
 use arrow::array::RecordBatch;
+use arrow::buffer::BooleanBuffer;
 use arrow::buffer::Buffer;
 use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::ipc::reader::read_record_batch;
@@ -148,6 +149,19 @@ fn layout(data_type: &DataType) -> Option<(usize, &[FieldRef])> {
         DataType::Boolean | DataType::FixedSizeBinary(_) => Some((2, &[])),
         other => other.is_primitive().then_some((2, &[])),
     }
+}
+
+/// The answers of a test for each value. They are found as bytes first, which lets the compiler test several at once.
+pub fn bits_of<T: Copy>(values: &[T], test: impl Fn(T) -> bool) -> BooleanBuffer {
+    let word_of = |values: &[T]| {
+        let mut bytes = [0; 64];
+        bytes.iter_mut().zip(values).for_each(|(byte, value)| *byte = u8::from(test(*value)));
+        // The product gathers the lowest bits of eight bytes in its highest byte.
+        let packed =
+            |at: usize| (u64::from_le_bytes(bytes.as_chunks().0[at]).wrapping_mul(0x0102_0408_1020_4080) >> 56) as u8;
+        u64::from_ne_bytes(std::array::from_fn(packed))
+    };
+    BooleanBuffer::new(values.chunks(64).map(word_of).collect::<Vec<_>>().into(), 0, values.len())
 }
 
 #[cfg(test)]

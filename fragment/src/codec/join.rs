@@ -81,6 +81,6 @@ pub(super) fn decode(
     BroadcastJoinExec::try_new(Arc::clone(input), rows, on)
 }
 
-fn invalid(error: impl std::fmt::Display) -> DataFusionError {
+pub(super) fn invalid(error: impl std::fmt::Display) -> DataFusionError {
     DataFusionError::Plan(format!("a broadcast join is invalid: {error}"))
 }

@@ -3,6 +3,7 @@
 //! Modules in order; each uses only those above it.
 
 pub(crate) mod averages;
+pub(crate) mod decimal_sums;
 pub(crate) mod deviations;
 pub(crate) mod numeric_sums;
 pub(crate) mod distinct_sums;
@@ -31,6 +32,7 @@ pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
         Arc::new(AggregateUDF::from(sums::Avg::default())),
         Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
     ];
+    functions.extend(decimal_sums::functions());
     functions.extend(deviations::functions());
     functions.extend(histogram::functions());
     functions.extend(ordered_sets::functions());

@@ -5,7 +5,6 @@ use std::mem::size_of_val;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
-use arrow::compute::cast;
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType, Decimal128Type, Decimal256Type, i256};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
@@ -25,6 +24,12 @@ pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
         }
         _ => None,
     }
+}
+
+/// Values or states as decimals of the type `wide`, which has their scale.
+fn widened(values: &ArrayRef, wide: &DataType) -> ArrayRef {
+    let Some(narrow) = values.as_primitive_opt::<Decimal128Type>() else { return Arc::clone(values) };
+    Arc::new(narrow.unary::<_, Decimal256Type>(i256::from_i128).with_data_type(wide.clone()))
 }
 
 fn narrowed(sum: i256) -> Result<i128> {
@@ -49,7 +54,7 @@ impl WideSum {
 
     /// Sum and number of the values that are not NULL.
     fn of(&self, values: &[ArrayRef]) -> Result<(i256, u64)> {
-        let values = cast(&values[0], &self.wide)?;
+        let values = widened(&values[0], &self.wide);
         let values = values.as_primitive::<Decimal256Type>();
         let sum = values.iter().flatten().fold(i256::ZERO, i256::wrapping_add);
         Ok((sum, (values.len() - values.null_count()) as u64))
@@ -109,7 +114,7 @@ impl WideSums {
     }
 
     fn widened(&self, values: &[ArrayRef]) -> Result<[ArrayRef; 1]> {
-        Ok([cast(&values[0], &self.wide)?])
+        Ok([widened(&values[0], &self.wide)])
     }
 }
 

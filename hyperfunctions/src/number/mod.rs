@@ -4,6 +4,7 @@
 
 pub mod arithmetic;
 pub mod numerics;
+pub mod decimals;
 mod approximations;
 mod powers;
 pub(crate) mod mathematics;
@@ -22,6 +23,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         arithmetic::functions(),
         numerics::functions(),
+        decimals::functions(),
         mathematics::functions(),
         numbers::functions(),
         rounding::functions(),

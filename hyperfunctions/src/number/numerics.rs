@@ -136,7 +136,9 @@ impl<'a> Numbers<'a> {
                 Numeric::of_decimal(value, scale)
             }
             Self::WideDecimals(column, scale) => {
-                of_text(&column.as_primitive::<Decimal256Type>().value(row).to_string(), *scale)
+                let value = column.as_primitive::<Decimal256Type>().value(row);
+                let wide = || of_text(&value.to_string(), *scale);
+                value.to_i128().map_or_else(wide, |narrow| Numeric::of_decimal(narrow, *scale))
             }
             Self::Unlimited(column) => match decode(column.value(row)) {
                 Some(value) => value,

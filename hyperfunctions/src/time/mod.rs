@@ -17,6 +17,7 @@ pub mod gaps;
 pub mod times;
 pub(crate) mod truncate;
 pub(crate) mod grid;
+pub mod steps;
 
 use std::sync::Arc;
 

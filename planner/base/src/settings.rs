@@ -143,6 +143,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "max_index_keys" = "32", Kind::Fixed, false, "Shows the maximum number of index keys.";
     "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per executor node.";
     "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
+    "meridian.enable_join_pushdown" = "on", Kind::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
     "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
     "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables plans that are kept from one statement to the next.";
     "meridian.time_zone_rules" = "", Kind::Fixed, false, "Shows the release of the time zone rules of this access node.";

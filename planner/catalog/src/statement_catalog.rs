@@ -13,6 +13,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::Settings;
 use meridian_planner_physical::maintenance::ChunkMaintenance;
 use meridian_planner_physical::source::FragmentSource;
+use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::{MeridianTable, TableReader};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Table};
@@ -193,6 +194,8 @@ pub struct StatementCatalog {
     pub is_in_view: bool,
     /// Whether plans may use specialized leaves instead of the plain scan.
     pub leaves: bool,
+    /// Takes the statistics of tables.
+    pub surveyor: Arc<Surveyor>,
     /// Settings of the session, which the system catalogs show.
     pub settings: Arc<Mutex<Settings>>,
     /// Sessions of the access node.
@@ -327,7 +330,8 @@ impl StatementCatalog {
 
     /// Reads the tables of this catalog.
     pub fn reader(&self) -> TableReader {
-        TableReader { view: Arc::clone(&self.view), source: Arc::clone(&self.source), leaves: self.leaves }
+        let (view, source) = (Arc::clone(&self.view), Arc::clone(&self.source));
+        TableReader { view, source, leaves: self.leaves, surveyor: Arc::clone(&self.surveyor) }
     }
 
     /// Sequences, views, types and schemas, with the transaction's changes.

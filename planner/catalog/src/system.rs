@@ -24,6 +24,7 @@ mod keywords;
 mod policy_rules;
 mod sequence_state;
 mod sessions;
+mod statistics;
 mod signals;
 
 mod objects;
@@ -67,6 +68,10 @@ pub(crate) fn system_table(
     }
     let definition = definitions::find(schema, name)?;
     let catalog = catalog.clone();
+    if definition.name == statistics::VIEW {
+        let read = move || statistics::read(definition, catalog.clone());
+        return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
+    }
     if sessions::VIEWS.contains(&definition.name) {
         let read = move || sessions::read(definition, catalog.clone());
         return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));

@@ -20,6 +20,7 @@ pub(crate) mod series_list;
 pub(crate) mod shift;
 pub(crate) mod single;
 pub(crate) mod spread;
+pub(crate) mod time_bound;
 pub(crate) mod typed;
 
 use std::sync::Arc;
@@ -61,6 +62,7 @@ fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
         .or_else(|| stated_by::<quantified::Quantified>(function))
         .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))
         .or_else(|| stated_by::<spread::Spread>(function))
+        .or_else(|| stated_by::<time_bound::TimeBound>(function))
         .or_else(|| stated_by::<typed::Typed>(function))
         .or_else(|| stated_by::<records::Records>(function))
 }

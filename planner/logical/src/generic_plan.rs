@@ -436,8 +436,19 @@ impl Lift<'_> {
     }
 }
 
+/// Whether an operand is a column, or a call or a cast of one. A plan may turn its comparison into one of the column.
 fn is_column(expr: &ast::Expr) -> bool {
+    let has_column = |argument: &ast::FunctionArg| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => is_column(argument),
+        _ => false,
+    };
     match expr {
+        ast::Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) => {
+            list.args.iter().any(has_column)
+        }
+        ast::Expr::Cast { expr: inner, .. }
+        | ast::Expr::Extract { expr: inner, .. }
+        | ast::Expr::AtTimeZone { timestamp: inner, .. } => is_column(inner),
         ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => true,
         ast::Expr::Nested(inner) => is_column(inner),
         _ => false,
@@ -513,7 +524,7 @@ mod tests {
         );
         check(
             "SELECT 1 FROM t JOIN u ON t.a = u.a AND u.b > 5 WHERE f(a) = 3 AND a + 1 > 2 AND b LIKE 'x%'",
-            "SELECT 1 FROM t JOIN u ON t.a = u.a AND u.b > $3 WHERE f(a) = 3 AND a + 1 > 2 AND b LIKE 'x%'",
+            "SELECT 1 FROM t JOIN u ON t.a = u.a AND u.b > $3 WHERE f(a) = $4 AND a + 1 > 2 AND b LIKE 'x%'",
         );
         check(
             "SELECT 1 FROM t WHERE a IN (SELECT b FROM u WHERE c = '2024-01-01'::date) AND d = 'x'::text",

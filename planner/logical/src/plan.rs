@@ -180,8 +180,11 @@ impl<'a> Planning<'a> {
         let (mut plan, columns) = lowering.statement(query, purpose)?;
         check_size(&plan)?;
         if lowering.has_subqueries {
+            let has_as_of_joins = ["meridian.enable_leaves", "meridian.enable_join_pushdown"]
+                .iter()
+                .all(|name| self.environment.settings().is_on(name));
             let rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> =
-                vec![Arc::new(LateralSets), Arc::new(SingleRows), Arc::new(Decorrelate)];
+                vec![Arc::new(LateralSets), Arc::new(SingleRows), Arc::new(Decorrelate { has_as_of_joins })];
             let options = self.base.config_options();
             plan = Analyzer::with_rules(rules).execute_and_check(plan, options, |_, _| checkpoint())?;
         }

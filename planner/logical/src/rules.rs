@@ -10,6 +10,7 @@ mod group_conditions;
 pub(crate) mod multisets;
 pub(crate) mod null_keys;
 mod late_projections;
+mod bare_columns;
 pub(crate) mod optimizer;
 pub(crate) mod guards;
 pub(crate) mod lateral_sets;

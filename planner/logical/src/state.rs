@@ -7,34 +7,39 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SessionState, SessionStateBuilder, SessionStateDefaults};
 use datafusion::prelude::SessionConfig;
 
+use crate::rules::optimizer::PhysicalRule;
 use crate::rules::optimizer::{optimizer_rules, physical_rules};
 
-/// Number of partitions in which a gateway executes a query in parallel.
-const PARTITIONS: usize = 2;
 pub(crate) const BATCH_ROWS: usize = 8192;
 
-/// `planner` makes physical plans. Statements reach a kernel only through the binder's registry.
-pub fn base_state(runtime: Arc<RuntimeEnv>, planner: Arc<dyn QueryPlanner + Send + Sync>) -> SessionState {
+/// `planner` makes physical plans with so many `partitions`, and `joins` orders their joins.
+/// Statements reach a kernel only through the binder's registry.
+pub fn base_state(
+    runtime: Arc<RuntimeEnv>,
+    planner: Arc<dyn QueryPlanner + Send + Sync>,
+    joins: PhysicalRule,
+    partitions: usize,
+) -> SessionState {
     let mut scalar = SessionStateDefaults::default_scalar_functions();
     scalar.extend(meridian_hyperfunctions::scalar_functions());
     scalar.extend(crate::functions::all());
     let mut aggregate = SessionStateDefaults::default_aggregate_functions();
     aggregate.extend(meridian_hyperfunctions::aggregate_functions());
     SessionStateBuilder::new()
-        .with_config(config())
+        .with_config(config(partitions))
         .with_runtime_env(runtime)
         .with_query_planner(planner)
         .with_scalar_functions(scalar)
         .with_aggregate_functions(aggregate)
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_optimizer_rules(optimizer_rules())
-        .with_physical_optimizer_rules(physical_rules())
+        .with_physical_optimizer_rules(physical_rules(joins))
         .build()
 }
 
-fn config() -> SessionConfig {
+fn config(partitions: usize) -> SessionConfig {
     let mut config = SessionConfig::new()
-        .with_target_partitions(PARTITIONS)
+        .with_target_partitions(partitions)
         .with_batch_size(BATCH_ROWS)
         .with_create_default_catalog_and_schema(false)
         .with_round_robin_repartition(false);

@@ -17,11 +17,12 @@ use datafusion::execution::TaskContext;
 use datafusion::logical_expr::ColumnarValue;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::coop::CooperativeExec;
+use datafusion::physical_plan::joins::SortMergeJoinExec;
 use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
-use meridian_fragment::{TreeWalk, inherit_account};
+use meridian_fragment::{TreeWalk, counted, inherit_account};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
@@ -31,10 +32,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use crate::operators::facts_of;
-use crate::windows::counted;
 
-/// Number of plans that run at the same time. Further plans take turns with them, batch by batch.
-const THREADS: usize = 2;
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
 /// takes no memory.
 const STACK_BYTES: usize = 32 << 20;
@@ -45,9 +43,10 @@ const BATCHES_MAX: usize = 2;
 pub struct HeavyThreads(Option<Runtime>);
 
 impl HeavyThreads {
-    pub fn start() -> std::io::Result<Self> {
+    /// Plans beyond the number of threads take turns, batch by batch.
+    pub fn start(threads: usize) -> std::io::Result<Self> {
         Builder::new_multi_thread()
-            .worker_threads(THREADS)
+            .worker_threads(threads)
             .thread_name("query")
             .thread_stack_size(STACK_BYTES)
             .enable_all()
@@ -102,6 +101,16 @@ fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result
         && let Some(filter) = join.filter()
     {
         return join.builder().with_filter(Some(stopped_by(filter, cancel))).build_exec();
+    }
+    if let Some(join) = node.downcast_ref::<SortMergeJoinExec>()
+        && let Some(filter) = join.filter()
+    {
+        let (left, right, filter) =
+            (Arc::clone(join.left()), Arc::clone(join.right()), Some(stopped_by(filter, cancel)));
+        let (on, options) = (join.on().to_vec(), join.sort_options().to_vec());
+        let stopped =
+            SortMergeJoinExec::try_new(left, right, on, filter, join.join_type(), options, join.null_equality())?;
+        return Ok(Arc::new(stopped.with_projection(join.projection.clone())?));
     }
     Ok(node)
 }
@@ -240,7 +249,7 @@ mod tests {
         let (plan, context) = plan(sql).await;
         let cancel = CancellationToken::new();
         let plan = stoppable(plan, &cancel).unwrap();
-        let threads = HeavyThreads::start().unwrap();
+        let threads = HeavyThreads::start(2).unwrap();
         let mut rows = run(plan, context, &threads);
         let first = tokio::time::timeout(Duration::from_millis(300), rows.next()).await;
         assert!(first.is_err(), "{sql}: too short to be stopped");
@@ -248,7 +257,7 @@ mod tests {
         drop(rows);
         // The threads must be free for the next plans.
         let began = Instant::now();
-        let next: Vec<_> = (0..THREADS)
+        let next: Vec<_> = (0..2)
             .map(|_| threads.handle().unwrap().spawn(async { std::thread::sleep(Duration::from_millis(10)) }))
             .collect();
         for task in next {
@@ -272,7 +281,7 @@ mod tests {
     #[tokio::test]
     async fn rows_come_in_order_and_errors_are_told() {
         let (plan, context) = plan("SELECT x FROM generate_series(1, 20000) a(x) ORDER BY x").await;
-        let threads = HeavyThreads::start().unwrap();
+        let threads = HeavyThreads::start(2).unwrap();
         let plan = stoppable(plan, &CancellationToken::new()).unwrap();
         let batches: Vec<_> = run(plan, context, &threads).map(Result::unwrap).collect().await;
         assert_eq!(batches.iter().map(RecordBatch::num_rows).sum::<usize>(), 20_000);

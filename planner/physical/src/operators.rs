@@ -1,5 +1,5 @@
 //! Facts about the operators of physical plans, for EXPLAIN and for the limits of statements. Operators are known by
-//! their names, since a wrapper that counts memory keeps the name but not the type.
+//! their names, since some belong to crates that this one does not know.
 
 use datafusion::physical_plan::ExecutionPlan;
 
@@ -9,6 +9,8 @@ pub struct Facts {
     pub title: Option<&'static str>,
     /// The operator's word in EXPLAIN's list of what runs on shards.
     pub pushed: Option<&'static str>,
+    /// Whether EXPLAIN leaves out the operator's own description, which would tell a reader nothing.
+    pub is_silent: bool,
     /// Whether the operator only hands batches from partition to partition.
     pub is_exchange: bool,
     /// Whether the operator turns few rows into many, or computes over many rows at once.
@@ -26,8 +28,9 @@ pub enum Texts {
     Long,
 }
 
-const PLAIN: Facts = Facts { title: None, pushed: None, is_exchange: false, is_heavy: false, texts: Texts::None };
-const EXCHANGE: Facts = Facts { is_exchange: true, ..PLAIN };
+const PLAIN: Facts =
+    Facts { title: None, pushed: None, is_silent: false, is_exchange: false, is_heavy: false, texts: Texts::None };
+const EXCHANGE: Facts = Facts { is_exchange: true, ..PLAIN.silent() };
 const HEAVY: Facts = Facts { is_heavy: true, ..PLAIN };
 /// An operator that is heavy and also keeps its input.
 const BUFFERING: Facts = Facts { texts: Texts::Long, ..HEAVY };
@@ -35,29 +38,45 @@ const BUFFERING: Facts = Facts { texts: Texts::Long, ..HEAVY };
 pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
     match plan.name() {
         "AggregateExec" => Facts { texts: Texts::Long, ..PLAIN.pushed("aggregate") },
+        "AsOfJoin" => HEAVY.titled("As-Of Join").pushed("as-of join"),
+        "BroadcastHashJoin" => PLAIN.titled("Broadcast Hash Join").pushed("join"),
         "BroadcastJoin" => PLAIN.titled("Broadcast Join").pushed("join"),
         "BucketAggregate" => PLAIN.titled("Bucket Aggregate").pushed("buckets"),
+        "BucketScan" => PLAIN.titled("Bucket Scan"),
+        "ChunkScan" => PLAIN.titled("Chunk Scan"),
         "CoalesceBatchesExec" | "CoalescePartitionsExec" | "CooperativeExec" => EXCHANGE,
         "CrossJoinExec" | "NestedLoopJoinExec" => BUFFERING.titled("Nested Loop"),
-        "DataSourceExec" => PLAIN.titled("Values Scan"),
+        "DataSourceExec" => PLAIN.titled("Values Scan").silent(),
+        "EachSlot" => PLAIN.titled("Each Slot").pushed("whole slots"),
         "EmptyExec" | "PlaceholderRowExec" => PLAIN.titled("Result"),
         "FilterExec" => PLAIN.pushed("filter"),
-        "FirstPointScan" | "LastPointScan" | "SeriesEndsScan" => PLAIN.pushed("series ends"),
+        "FirstPointScan" => PLAIN.titled("First Point Scan").pushed("series ends"),
         "FirstRows" => PLAIN.pushed("first rows"),
         "GapFillExec" => Facts { texts: Texts::Short, ..HEAVY.pushed("gap filling") },
         "GlobalLimitExec" | "LocalLimitExec" => PLAIN.titled("Limit").pushed("limit"),
         "HashJoinExec" => BUFFERING.titled("Hash Join"),
-        "LazyMemoryExec" | "RecursiveQueryExec" | "SeriesExec" | "UnnestExec" => HEAVY,
-        "MergeScan" => PLAIN.pushed("order"),
+        "LastPointScan" => PLAIN.titled("Last Point Scan").pushed("series ends"),
+        "LazyMemoryExec" | "SeriesExec" => HEAVY.titled("Function Scan").silent(),
+        "MaterializedCteExec" => PLAIN.titled("CTE"),
+        "MaterializedCteScanExec" => PLAIN.titled("CTE Scan"),
+        "MergeScan" => PLAIN.titled("Merge Scan").pushed("order"),
         "MetadataAggregate" => PLAIN.titled("Metadata Aggregate").pushed("metadata"),
         "ProjectionExec" => PLAIN.titled("Result").pushed("projection"),
+        "RecursiveQueryExec" => HEAVY.titled("Recursive Union").silent(),
         "RepartitionExec" => Facts { texts: Texts::Short, ..EXCHANGE },
-        "SkipScan" => PLAIN.pushed("skip scan"),
-        "SortExec" => Facts { texts: Texts::Long, pushed: plan.fetch().map(|_| "top-N"), ..PLAIN },
+        "SeriesEndsScan" => PLAIN.titled("Series Ends Scan").pushed("series ends"),
+        "SeriesJoin" => HEAVY.titled("Series Join").pushed("series join"),
+        "SkipScan" => PLAIN.titled("Skip Scan").pushed("skip scan"),
+        "SortExec" => Facts { texts: Texts::Long, ..PLAIN },
+        "SortExec(TopK)" => PLAIN.titled("Sort").pushed("top-N"),
         "SortMergeJoinExec" => BUFFERING.titled("Merge Join"),
         "SortPreservingMergeExec" => Facts { texts: Texts::Short, ..PLAIN.titled("Merge Append") },
-        "UnionExec" => PLAIN.titled("Append"),
-        "BoundedWindowAggExec" | "WindowAggExec" => BUFFERING.titled("WindowAgg"),
+        "StagedExec" => HEAVY,
+        "StreamingTableExec" => PLAIN.titled("Catalog Scan").silent(),
+        "InterleaveExec" | "UnionExec" => PLAIN.titled("Append"),
+        "UnnestExec" => HEAVY.titled("ProjectSet").silent(),
+        "BoundedWindowAggExec" | "WindowAggExec" => BUFFERING.titled("WindowAgg").pushed("window"),
+        "WorkTableExec" => PLAIN.titled("WorkTable Scan").silent(),
         other if other.ends_with("JoinExec") => BUFFERING,
         _ => PLAIN,
     }
@@ -66,6 +85,10 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
 impl Facts {
     const fn titled(self, title: &'static str) -> Self {
         Self { title: Some(title), ..self }
+    }
+
+    const fn silent(self) -> Self {
+        Self { is_silent: true, ..self }
     }
 
     const fn pushed(self, word: &'static str) -> Self {

@@ -1,6 +1,6 @@
 //! Chooses the chunks that a query may need, by the time range and the space keys that its filters allow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
@@ -13,7 +13,7 @@ use meridian_client::cluster::split::date_time;
 use meridian_fragment::{Bound, bounds_of, neighbour};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::slot::{cell_of, hash_array};
-use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TimeUs};
+use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TableId, TimeUs};
 
 /// Chunks on one shard of a data node, which are one partition of a remote scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,25 @@ pub struct Target {
     pub node: NodeId,
     pub shard: ShardId,
     pub chunks: Vec<(ChunkId, Epoch)>,
+    /// The table and the slot of each chunk.
+    cells: Vec<(TableId, Slot)>,
+}
+
+impl Target {
+    pub(crate) fn slots(&self) -> BTreeSet<Slot> {
+        self.cells.iter().map(|(_, slot)| *slot).collect()
+    }
+
+    /// The target with only some of its chunks; `None` if that leaves none.
+    pub(crate) fn only(&self, is_kept: impl Fn(ChunkId, TableId, Slot) -> bool) -> Option<Self> {
+        let kept = self.entries().filter(|((chunk, _), (table, slot))| is_kept(*chunk, *table, *slot));
+        let (chunks, cells): (Vec<_>, Vec<_>) = kept.unzip();
+        (!chunks.is_empty()).then_some(Self { node: self.node, shard: self.shard, chunks, cells })
+    }
+
+    fn entries(&self) -> impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))> {
+        self.chunks.iter().copied().zip(self.cells.iter().copied())
+    }
 }
 
 /// The chunks of a table that are left after pruning.
@@ -31,11 +50,57 @@ pub struct Targets {
     pub chunks_pruned: usize,
     /// Whether all rows with the same space keys are on one target.
     pub has_whole_keys: bool,
+    /// Whether the query names a chunk. Other chunks then have rows that pass its filters, and must not be read.
+    pub(crate) is_of_chunk: bool,
 }
 
 impl Targets {
+    /// Only the chunks that `earlier` has, too.
+    pub(crate) fn within(mut self, earlier: &Self) -> Self {
+        let allowed: BTreeSet<_> =
+            earlier.targets.iter().flat_map(|target| &target.chunks).map(|(chunk, _)| *chunk).collect();
+        self.targets = self.targets.iter().filter_map(|of| of.only(|chunk, _, _| allowed.contains(&chunk))).collect();
+        let chunks_pruned = earlier.chunks_pruned + earlier.chunk_count() - self.chunk_count();
+        let has_whole_keys = self.has_whole_keys || earlier.has_whole_keys;
+        Self { chunks_pruned, has_whole_keys, is_of_chunk: earlier.is_of_chunk, ..self }
+    }
+
     pub fn chunk_count(&self) -> usize {
         self.targets.iter().map(|target| target.chunks.len()).sum()
+    }
+
+    pub(crate) fn keep_only(&mut self, only: ChunkId) {
+        self.targets = self.targets.iter().filter_map(|target| target.only(|chunk, _, _| chunk == only)).collect();
+        self.is_of_chunk = true;
+    }
+
+    /// These targets, with the chunks that `inner` has in their slots. `None` unless each slot is on one shard.
+    pub(crate) fn joined(&self, inner: &Self) -> Option<Self> {
+        let mut places = BTreeMap::new();
+        for (place, target) in self.targets.iter().enumerate() {
+            if target.slots().into_iter().any(|slot| places.insert(slot, place).is_some()) {
+                return None;
+            }
+        }
+        let mut entries: Vec<BTreeSet<_>> = self.targets.iter().map(|target| target.entries().collect()).collect();
+        let mut chunks_pruned = self.chunks_pruned + inner.chunks_pruned;
+        for (target, entry) in inner.targets.iter().flat_map(|target| target.entries().map(move |of| (target, of))) {
+            let (_, (_, slot)) = entry;
+            match places.get(&slot).map(|place| (*place, &self.targets[*place])) {
+                Some((place, of)) if (of.node, of.shard) == (target.node, target.shard) => {
+                    entries[place].extend([entry])
+                }
+                Some(_) => return None,
+                None => chunks_pruned += 1,
+            }
+        }
+        let joined = |(target, entries): (&Target, BTreeSet<_>)| {
+            let (chunks, cells) = entries.into_iter().unzip();
+            Target { node: target.node, shard: target.shard, chunks, cells }
+        };
+        let targets = self.targets.iter().zip(entries).map(joined).collect();
+        let is_of_tables = !self.is_of_chunk && !inner.is_of_chunk;
+        is_of_tables.then_some(Self { targets, chunks_pruned, has_whole_keys: true, is_of_chunk: false })
     }
 }
 
@@ -96,7 +161,7 @@ pub(crate) fn prune(
     }
     let targets = route(view, kept.iter().copied())?;
     let has_whole_keys = targets.len() == 1 || has_whole_keys(&kept);
-    Ok(Targets { targets, chunks_pruned: pruned, has_whole_keys })
+    Ok(Targets { targets, chunks_pruned: pruned, has_whole_keys, is_of_chunk: false })
 }
 
 /// Whether the chunks of each slot share a shard. A move or a failover spreads them, and so do turns among shards.
@@ -110,14 +175,14 @@ fn has_whole_keys(chunks: &[&Chunk]) -> bool {
 
 /// Groups chunks by the shard that is their primary.
 pub(crate) fn route<'a>(view: &CatalogView, chunks: impl Iterator<Item = &'a Chunk>) -> Result<Vec<Target>, Refusal> {
-    let mut by_shard: BTreeMap<(NodeId, ShardId), Vec<(ChunkId, Epoch)>> = BTreeMap::new();
+    let mut by_shard: BTreeMap<(NodeId, ShardId), (Vec<_>, Vec<_>)> = BTreeMap::new();
     for chunk in chunks {
         let place = view.shard_of(chunk).ok_or_else(|| {
             Refusal::Unavailable(format!("data node {} of chunk {} is not known", chunk.primary, chunk.id))
         })?;
-        by_shard.entry(place).or_default().push((chunk.id, chunk.epoch));
+        by_shard.entry(place).or_default().extend([((chunk.id, chunk.epoch), (chunk.table, chunk.slot))]);
     }
-    let target = |((node, shard), chunks)| Target { node, shard, chunks };
+    let target = |((node, shard), (chunks, cells))| Target { node, shard, chunks, cells };
     Ok(by_shard.into_iter().map(target).collect())
 }
 

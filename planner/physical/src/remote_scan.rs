@@ -2,7 +2,7 @@
 //! fragment, each over its own chunks.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_err};
@@ -11,16 +11,22 @@ use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, Sched
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
-use meridian_fragment::{leaf_of, operator_methods};
+use meridian_client::cluster::CatalogView;
+use meridian_fragment::join::Expression;
+use meridian_fragment::{ChunkScanExec, operator_methods};
+use meridian_planner_base::errors::external;
 use meridian_proto::catalog::Table;
 
-use crate::prune::Targets;
+use crate::prune::{Targets, bounds, prune};
 use crate::source::{FragmentSource, PlannedFragment, Traffic};
+use crate::statistics::{ScanEstimate, StatisticsCache};
 
 /// A scan on data nodes. Immutable except for its counters.
 #[derive(Debug)]
 pub struct RemoteScanExec {
     table: Arc<Table>,
+    /// The tables of the fragment's further leaves. They have the same space dimensions.
+    joined: Vec<(Arc<Table>, Option<Arc<Selection>>)>,
     targets: Arc<Targets>,
     fragment: Arc<PlannedFragment>,
     source: Arc<dyn FragmentSource>,
@@ -29,6 +35,17 @@ pub struct RemoteScanExec {
     leaves: bool,
     /// Counters for each partition.
     traffic: Vec<Arc<Traffic>>,
+    selection: Option<Arc<Selection>>,
+}
+
+/// How the chunks of a query's scan were chosen. The sides of joins may narrow the choice.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub view: Arc<CatalogView>,
+    pub statistics: Arc<StatisticsCache>,
+    /// Conditions over all columns of the table.
+    pub predicates: Vec<Expression>,
+    pub estimate: OnceLock<ScanEstimate>,
 }
 
 impl RemoteScanExec {
@@ -54,12 +71,14 @@ impl RemoteScanExec {
         let traffic = targets.targets.iter().map(|_| Arc::default()).collect();
         Ok(Self {
             table,
+            joined: Vec::new(),
             targets,
             fragment: Arc::new(PlannedFragment::new(fragment)),
             source,
             properties: Arc::new(properties),
             leaves: false,
             traffic,
+            selection: None,
         })
     }
 
@@ -67,7 +86,67 @@ impl RemoteScanExec {
     pub fn with_fragment(&self, fragment: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let scan =
             Self::try_new(Arc::clone(&self.table), Arc::clone(&self.targets), fragment, Arc::clone(&self.source))?;
-        Ok(scan.with_leaves(self.leaves))
+        Ok(Self { selection: self.selection.clone(), joined: self.joined.clone(), ..scan.with_leaves(self.leaves) })
+    }
+
+    pub(crate) fn with_selection(self, selection: Selection) -> Self {
+        Self { selection: Some(Arc::new(selection)), ..self }
+    }
+
+    /// The scan of those chunks that may also satisfy `more`; `None` if there are none. Nothing may be pushed down yet.
+    pub(crate) fn restricted(&self, more: Vec<Expression>) -> Result<Option<Self>> {
+        let (Some(leaf), Some(known)) = (self.fragment().downcast_ref::<ChunkScanExec>(), &self.selection) else {
+            return self.with_fragment(Arc::clone(self.fragment())).map(Some);
+        };
+        let leaf = leaf.with_bounds(bounds(&more, leaf.table_schema()))?;
+        // The newest list of keys is the one that prunes slots.
+        let predicates = [more, known.predicates.clone()].concat();
+        let targets =
+            prune(&known.view, &self.table, leaf.bounds(), &predicates).map_err(external)?.within(&self.targets);
+        if targets.targets.is_empty() {
+            return Ok(None);
+        }
+        let (view, statistics) = (Arc::clone(&known.view), Arc::clone(&known.statistics));
+        let scan = Self::try_new(Arc::clone(&self.table), Arc::new(targets), Arc::new(leaf), Arc::clone(&self.source))?;
+        Ok(Some(scan.with_leaves(self.leaves).with_selection(Selection {
+            view,
+            statistics,
+            predicates,
+            estimate: OnceLock::new(),
+        })))
+    }
+
+    /// The rows that the conditions of a leaf select.
+    pub(crate) fn estimate(&self, leaf: &ChunkScanExec) -> Option<&ScanEstimate> {
+        let (table, known) = self.tables().find(|(table, _)| table.id == leaf.table())?;
+        let known = known.as_ref()?;
+        Some(known.estimate.get_or_init(|| known.statistics.estimate(table, &known.predicates)))
+    }
+
+    fn tables(&self) -> impl Iterator<Item = (&Arc<Table>, &Option<Arc<Selection>>)> {
+        std::iter::once((&self.table, &self.selection)).chain(self.joined.iter().map(|(table, known)| (table, known)))
+    }
+
+    /// [`Self::with_fragment`] for a scan that runs in place of this one, and counts its traffic here.
+    pub(crate) fn in_place(&self, fragment: Arc<dyn ExecutionPlan>) -> Result<Self> {
+        Ok(Self { traffic: self.traffic.clone(), ..self.with_fragment(fragment)? })
+    }
+
+    /// One scan for a fragment with the leaves of this scan and of `inner`.
+    pub(crate) fn joined_with(&self, inner: &Self, targets: Targets, fragment: Arc<dyn ExecutionPlan>) -> Result<Self> {
+        let scan = Self::try_new(Arc::clone(&self.table), Arc::new(targets), fragment, Arc::clone(&self.source))?;
+        let joined = self
+            .tables()
+            .skip(1)
+            .chain(inner.tables())
+            .map(|(table, known)| (Arc::clone(table), known.clone()))
+            .collect();
+        Ok(Self { joined, selection: self.selection.clone(), ..scan.with_leaves(self.leaves) })
+    }
+
+    /// The table that a leaf of the fragment reads.
+    pub(crate) fn table_of(&self, leaf: &ChunkScanExec) -> Option<&Arc<Table>> {
+        self.tables().map(|(table, _)| table).find(|table| table.id == leaf.table())
     }
 
     pub(crate) fn with_leaves(self, leaves: bool) -> Self {
@@ -82,7 +161,7 @@ impl RemoteScanExec {
         self.fragment.plan()
     }
 
-    pub(crate) fn table(&self) -> &Arc<Table> {
+    pub fn table(&self) -> &Arc<Table> {
         &self.table
     }
 
@@ -148,10 +227,4 @@ impl ExecutionPlan for RemoteScanExec {
     fn fetch(&self) -> Option<usize> {
         self.fragment().downcast_ref::<LocalLimitExec>().map(LocalLimitExec::fetch)
     }
-}
-
-/// The columns that the fragment's leaf reads, for EXPLAIN.
-pub(crate) fn leaf_columns(scan: &RemoteScanExec) -> Vec<String> {
-    let Some(leaf) = leaf_of(scan.fragment()) else { return Vec::new() };
-    leaf.projection().iter().map(|column| leaf.table_schema().field(*column).name().clone()).collect()
 }

@@ -10,18 +10,22 @@ mod cte_schemas;
 pub mod first_rows;
 mod merge_sorted;
 pub mod push_down;
-mod shard_gaps;
+mod needs;
+mod slot_keys;
+pub mod series_joins;
+mod whole_slots;
 mod top_buckets;
 mod window_order;
 
 /// Applies all rules. `leaves` allows operators and leaves of our own in place of DataFusion's and the plain scan.
 pub fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
-    let plan = cte_schemas::relabel(plan)?;
+    let plan = cte_schemas::relabel(series_joins::place_as_of_joins(plan)?)?;
     let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
-    after_push_down(shard_gaps::fill_on_shards(push_down::push_down(plan)?)?)
+    after_push_down(push_down::push_down(plan)?)
 }
 
 /// Applies the rules that depend on the operators within fragments.
 pub fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    window_order::restore(merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?)
+    let plan = merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?;
+    window_order::restore(whole_slots::finish_on_shards(plan)?)
 }

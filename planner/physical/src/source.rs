@@ -1,6 +1,7 @@
 //! The source of a remote scan's rows. A fragment is sent to the shard that is the primary of its chunks. Rows come
 //! back as a stream.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -17,9 +18,10 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
-use meridian_fragment::gap_fill::GapFillExec;
-use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, TreeWalk, encode};
+use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
+use meridian_fragment::{EachSlotExec, FRAGMENT_VERSION, SharedFragment, encode, finishes_slots};
 use meridian_planner_base::errors::external;
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
 use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
@@ -32,6 +34,9 @@ use crate::prune::{Target, route};
 /// error.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 const ROUTE_PAUSE: Duration = Duration::from_millis(50);
+/// Most bytes of rows that are held back while a shard finishes slots. Until rows are passed on, the gateway can take
+/// the work over.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// A planned fragment, in the forms that data nodes accept.
 #[derive(Debug)]
@@ -50,9 +55,19 @@ impl PlannedFragment {
         &self.plan
     }
 
-    /// Whether the gateway may succeed where a shard has failed. Gap filling sorts all groups, and shards cannot spill.
+    /// Whether the gateway may succeed where a shard has failed. Shards cannot spill.
     fn needs_spilling(&self, refusal: &Refusal) -> bool {
-        refusal.sqlstate() == OUT_OF_MEMORY && self.plan.exists(|node| Ok(node.is::<GapFillExec>())).unwrap_or(false)
+        let has_join = || self.plan.exists(|node| Ok(node.is::<BroadcastHashJoinExec>())).unwrap_or(false);
+        refusal.sqlstate() == OUT_OF_MEMORY && (finishes_slots(&self.plan) || has_join())
+    }
+
+    /// Whether the fragment returns the same rows if it is sent once for each slot.
+    fn is_by_slot(&self) -> bool {
+        let mut node = &self.plan;
+        while let ([input], "FilterExec" | "ProjectionExec", None) = (&node.children()[..], node.name(), node.fetch()) {
+            node = input;
+        }
+        node.is::<EachSlotExec>()
     }
 }
 
@@ -160,6 +175,8 @@ impl FragmentSource for ClusterSource {
             traffic,
             context,
             waiting: vec![target],
+            later: Vec::new(),
+            ready: VecDeque::new(),
             is_too_large: false,
             gathered: None,
             current: None,
@@ -236,6 +253,10 @@ struct Run {
     context: Arc<TaskContext>,
     /// Shards that have the chunks, at the start or after a change of the route.
     waiting: Vec<Target>,
+    /// Slots that are still to be sent, each by itself.
+    later: Vec<Target>,
+    /// Rows that were held back.
+    ready: VecDeque<RecordBatch>,
     /// Whether the shard has run out of memory for the fragment.
     is_too_large: bool,
     /// Rows of the fragment, if it runs at the gateway.
@@ -250,10 +271,22 @@ struct Current {
     started: Instant,
     stream: ScanStream,
     has_returned: bool,
+    held: Vec<RecordBatch>,
+    held_bytes: usize,
 }
 
 impl Run {
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        loop {
+            if let Some(batch) = self.next_of_target().await? {
+                return Ok(Some(batch));
+            }
+            let Some(slot) = self.later.pop() else { return Ok(None) };
+            (self.waiting, self.is_too_large, self.gathered) = (vec![slot], false, None);
+        }
+    }
+
+    async fn next_of_target(&mut self) -> Result<Option<RecordBatch>> {
         if let Some(batch) = self.next_remote().await.map_err(external)? {
             return Ok(Some(batch));
         }
@@ -269,20 +302,24 @@ impl Run {
 
     fn gather(&mut self) -> Result<SendableRecordBatchStream> {
         let targets = std::mem::take(&mut self.waiting);
-        run_gathered(&self.fragment.encoded().map_err(external)?, &self.context, |leaf| {
-            let (schema, leaf) = (leaf.schema(), Arc::new(PlannedFragment::new(leaf)));
+        let (source, traffic, context) = (self.source.clone(), Arc::clone(&self.traffic), Arc::clone(&self.context));
+        run_gathered(&self.fragment.encoded().map_err(external)?, &self.context, move |leaf| {
+            let (table, schema, leaf) = (leaf.table(), leaf.schema(), Arc::new(PlannedFragment::new(Arc::new(leaf))));
             let open = |target| -> SendableRecordBatchStream {
-                let (traffic, context) = (Arc::clone(&self.traffic), Arc::clone(&self.context));
-                let rows = self.source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
+                let (traffic, context) = (Arc::clone(&traffic), Arc::clone(&context));
+                let rows = source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
                 Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows))
             };
-            targets.into_iter().map(open).collect()
+            targets.iter().filter_map(|target| target.only(|_, of, _| of == table)).map(open).collect()
         })
     }
 
     /// The next rows of a shard; `None` at their end, or when the gateway must run the fragment.
     async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Refusal> {
         loop {
+            if let Some(batch) = self.ready.pop_front() {
+                return Ok(Some(batch));
+            }
             let Some(mut current) = self.current.take() else {
                 if self.waiting.len() != 1 || self.is_too_large {
                     return Ok(None);
@@ -300,6 +337,10 @@ impl Run {
                 }
                 Ok(Some(ScanPart::Rows(batch))) => {
                     self.traffic.note_rows(batch.num_rows(), current.stream.bytes() - bytes);
+                    if !current.has_returned && finishes_slots(self.fragment.plan()) {
+                        self.hold(current, batch);
+                        continue;
+                    }
                     // An empty batch has no visible effect, so the fragment may still be retried.
                     current.has_returned |= batch.num_rows() > 0;
                     self.current = Some(current);
@@ -310,6 +351,7 @@ impl Run {
                     let elapsed = current.started.elapsed().as_micros();
                     self.traffic.elapsed_us.fetch_add(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
                     self.deadline = None;
+                    self.ready.extend(current.held);
                 }
                 Err(refusal) if !current.has_returned && self.fragment.needs_spilling(&refusal) => {
                     self.take_back(current.target);
@@ -331,7 +373,8 @@ impl Run {
         let scan = Box::pin(self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
-                self.current = Some(Current { target, started, stream, has_returned: false });
+                self.current =
+                    Some(Current { target, started, stream, has_returned: false, held: Vec::new(), held_bytes: 0 });
                 Ok(())
             }
             Err(refusal) if self.fragment.needs_spilling(&refusal) => {
@@ -341,6 +384,22 @@ impl Run {
             Err(refusal) if refusal.is_routing() => self.route_again(target, refusal).await,
             Err(refusal) => Err(refusal),
         }
+    }
+
+    /// Holds rows back. A long result begins again slot by slot, so that the gateway can still take over any slot.
+    fn hold(&mut self, mut current: Current, batch: RecordBatch) {
+        current.held_bytes += batch_bytes(&batch).max(batch.num_rows());
+        current.held.push(batch);
+        if current.held_bytes > HELD_BYTES_MAX {
+            let slots = current.target.slots();
+            if slots.len() > 1 && self.fragment.is_by_slot() {
+                self.later.extend(slots.into_iter().filter_map(|slot| current.target.only(|_, _, of| of == slot)));
+                return;
+            }
+            current.has_returned = true;
+            self.ready.extend(current.held.drain(..));
+        }
+        self.current = Some(current);
     }
 
     fn take_back(&mut self, target: Target) {

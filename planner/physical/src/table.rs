@@ -1,26 +1,32 @@
 //! A table of the catalog as DataFusion sees it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DFSchema, Result};
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::limit::LocalLimitExec;
+use futures::future::join_all;
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::ChunkScanExec;
+use meridian_fragment::PlanWalk;
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::errors::external;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::Table;
 
 use crate::prune::{Targets, bounds, prune};
-use crate::remote_scan::RemoteScanExec;
+use crate::remote_scan::{RemoteScanExec, Selection};
 use crate::source::FragmentSource;
+use crate::survey::Surveyor;
 
 /// Reads tables for one statement: the catalog view for planning, and the source of the rows.
 #[derive(Clone, Debug)]
@@ -29,6 +35,7 @@ pub struct TableReader {
     pub source: Arc<dyn FragmentSource>,
     /// Whether specialized leaves may replace the plain scan.
     pub leaves: bool,
+    pub surveyor: Arc<Surveyor>,
 }
 
 impl TableReader {
@@ -51,6 +58,7 @@ impl TableReader {
         table: &Arc<Table>,
         leaf: ChunkScanExec,
         targets: Targets,
+        predicates: Vec<Arc<dyn PhysicalExpr>>,
         fetch: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let leaf: Arc<dyn ExecutionPlan> = Arc::new(leaf);
@@ -63,7 +71,9 @@ impl TableReader {
         };
         let source = Arc::clone(&self.source);
         let scan = RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?;
-        Ok(Arc::new(scan.with_leaves(self.leaves)))
+        let (view, statistics) = (Arc::clone(&self.view), Arc::clone(&self.surveyor.statistics));
+        let selection = Selection { view, statistics, predicates, estimate: OnceLock::new() };
+        Ok(Arc::new(scan.with_leaves(self.leaves).with_selection(selection)))
     }
 }
 
@@ -86,6 +96,22 @@ impl MeridianTable {
     pub fn of_chunk(self, chunk: ChunkId) -> Self {
         Self { chunk: Some(chunk), ..self }
     }
+}
+
+/// Refreshes the statistics of the tables that a plan reads.
+pub async fn survey_tables(plan: &LogicalPlan) -> Result<()> {
+    let mut tables = Vec::new();
+    plan.apply_nested(|node| {
+        if let LogicalPlan::TableScan(scan) = node
+            && let Ok(provider) = source_as_provider(&scan.source)
+            && let Some(stored) = provider.downcast_ref::<MeridianTable>()
+        {
+            tables.push((Arc::clone(&stored.reader.surveyor), Arc::clone(&stored.table)));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    join_all(tables.iter().map(|(surveyor, table)| surveyor.refresh_one(table))).await;
+    Ok(())
 }
 
 /// The leaf for a scan by DataFusion, without bounds.
@@ -131,9 +157,8 @@ impl MeridianTable {
         let leaf = leaf_of(&self.table, &self.schema, projection)?;
         let (leaf, mut targets) = self.reader.targets(&self.table, &leaf, &predicates)?;
         if let Some(only) = self.chunk {
-            targets.targets.iter_mut().for_each(|target| target.chunks.retain(|(chunk, _)| *chunk == only));
-            targets.targets.retain(|target| !target.chunks.is_empty());
+            targets.keep_only(only);
         }
-        self.reader.scan(&self.table, leaf, targets, limit.filter(|_| filters.is_empty()))
+        self.reader.scan(&self.table, leaf, targets, predicates, limit.filter(|_| filters.is_empty()))
     }
 }

@@ -13,6 +13,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, TableKind};
 
+use crate::joins::StagedExec;
 use crate::operators::{Texts, facts_of};
 use crate::remote_scan::RemoteScanExec;
 
@@ -26,6 +27,9 @@ const SHORT_ROWS_MAX: usize = 10_000;
 
 /// The kind of texts that the operators of a plan store.
 pub fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
+    if let Some(staged) = plan.downcast_ref::<StagedExec>() {
+        return texts_of(staged.plan().as_ref());
+    }
     let children = plan.children();
     let is_text = |child: &&Arc<dyn ExecutionPlan>| has_texts(&child.schema());
     let below = children.iter().map(|child| texts_of(child.as_ref())).max().unwrap_or(Texts::None);

@@ -28,6 +28,7 @@ use meridian_planner_logical::gap_filling::physical::Planner;
 use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::heavy::HeavyThreads;
 use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_physical::texts::{TEXT_BATCH_ROWS, TURN_BYTES};
 use meridian_proto::NodeId;
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
@@ -35,6 +36,7 @@ use meridian_store::Locations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
+use crate::plan_cache::generic_scan::ORDER_JOINS;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.
@@ -51,6 +53,8 @@ const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(5).unwrap();
 #[derive(Clone, Debug)]
 pub struct StatementResources {
     pub memory_bytes: usize,
+    /// Threads that compute one statement together.
+    pub threads: usize,
     /// Folder for spilled data; empty at the start.
     pub temporary_files: PathBuf,
     pub temporary_bytes_max: u64,
@@ -74,6 +78,7 @@ pub struct GatewayContext {
     pub(crate) turns: Arc<Semaphore>,
     pub(crate) heavy: Arc<HeavyThreads>,
     pub plans: Arc<PlanCache>,
+    pub(crate) statistics: Arc<StatisticsCache>,
     pub locks: Arc<AdvisoryLocks>,
     pub table_locks: Arc<TableLocks>,
     pub(crate) sequences: Arc<Sequences>,
@@ -112,11 +117,13 @@ impl GatewayContext {
         set_bytes_max(string_bytes_max(memory_bytes));
         // Fails if another gateway of the process has set the same before.
         let _ = set_join_set_tracer(&InheritedAccounts);
-        let base = base_state(Arc::clone(&runtime), Arc::new(Planner));
+        // Each partition of an operator has buffers of its own, so little memory also limits their number.
+        let partitions = resources.threads.min((memory_bytes / TURN_BYTES).max(2));
+        let base = base_state(Arc::clone(&runtime), Arc::new(Planner), Arc::new(ORDER_JOINS), partitions);
         let tasks = base.task_ctx();
         let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);
         let text_tasks = Arc::new(TaskContext::from(&base).with_session_config(small));
-        let heavy = HeavyThreads::start().map_err(|error| {
+        let heavy = HeavyThreads::start(resources.threads.max(2)).map_err(|error| {
             SqlError::new(INSUFFICIENT_RESOURCES, format!("could not start the threads of queries: {error}"))
         })?;
         let sequences = Arc::new(Sequences::new(cluster.clone()));
@@ -134,6 +141,7 @@ impl GatewayContext {
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy: Arc::new(heavy),
             plans: Arc::default(),
+            statistics: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             table_locks: Arc::new(TableLocks::new(peers.clone())),
             sequences,

@@ -1,18 +1,23 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
+use crate::stream::cancellable;
 use datafusion::scalar::ScalarValue;
+use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::system::EXTENSION;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::continuous::ContinuousStatement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
+use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
-use crate::query::columns::{call_columns, computed_columns, text_column};
+use crate::query::columns::{call_columns, computed_columns};
+use crate::query::explain::plan_column;
 use crate::session::Session;
 use crate::settings::{is_role, show_all_columns, show_columns};
 
@@ -95,7 +100,13 @@ impl Session {
             }
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
-            Statement::Vacuum { tag, queries } => self.vacuum(tag, queries).await,
+            Statement::Vacuum { tag, queries } => Box::pin(self.vacuum(tag, queries, cancel)).await,
+            Statement::AlterWrapper => {
+                let message =
+                    "options of timescaledb_fdw have no effect: any small table is sent to the data nodes of a join";
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+                Ok(Outcome::Done { tag: "ALTER FOREIGN DATA WRAPPER".to_owned() })
+            }
             Statement::Reset { name } => {
                 self.check_past_setting(name.as_deref().unwrap_or_default())?;
                 self.reset(name.as_deref())
@@ -130,18 +141,29 @@ impl Session {
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
-    async fn vacuum(&mut self, tag: &str, queries: &[String]) -> Result<Outcome, SqlError> {
+    async fn vacuum(
+        &mut self,
+        tag: &str,
+        queries: &[(Name, String)],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
         if tag == "VACUUM" && self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
         }
-        for query in queries {
+        for (_, query) in queries {
             self.describe_query(&*parse_query_text(query)?, &[]).await?;
         }
-        self.notice(
-            "NOTICE",
-            SUCCESSFUL_COMPLETION,
-            format!("{tag} has nothing to do: data nodes maintain their tables by themselves"),
-        );
+        if matches!(tag, "VACUUM" | "ANALYZE") {
+            let catalog = self.catalog_now(cancel).await?;
+            let named = queries.iter().filter_map(|(name, _)| catalog.resolve(name));
+            let mut tables = if queries.is_empty() { catalog.tables() } else { named.collect() };
+            tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
+            tables.iter().for_each(|table| catalog.surveyor.statistics.forget(table.id));
+            cancellable(cancel, catalog.surveyor.refresh(&tables).map(Ok::<_, SqlError>)).await?;
+        } else {
+            let message = format!("{tag} has nothing to do: data nodes maintain their tables by themselves");
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
@@ -200,9 +222,9 @@ impl Session {
                 self.describing(|session, catalog| session.describe_merge(catalog, merge, known)).await?
             }
             Statement::Steps(steps) => Box::pin(self.describe_steps(steps, known)).await?,
-            Statement::Explain { statement, .. } => {
+            Statement::Explain { options, statement } => {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
-                (parameters, Some(vec![text_column("QUERY PLAN")]))
+                (parameters, Some(vec![plan_column(*options)]))
             }
             Statement::Execute { name, .. } => (plain, self.find_prepared(name)?.columns),
             Statement::Declare(declare) => (self.describe_prepared(&declare.query, known).await?.0, None),

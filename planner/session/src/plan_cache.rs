@@ -28,7 +28,7 @@ use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-pub(crate) use self::template::{Asked, Shape, Tables, Template};
+pub(crate) use self::template::{Asked, Shape, Tables, Template, has_join};
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;
@@ -167,6 +167,7 @@ impl PlanCache {
                 *known = Known { shape: Some(Arc::new(shape)), ..Known::default() };
             }
             known.failures = 0;
+            known.templates.retain(|_, kept| kept.template.has_its_tables(asked.catalog));
             let kept = Kept { template: Arc::clone(template), used: AtomicU64::new(now) };
             known.templates.insert(key.into(), kept);
             if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {
@@ -343,7 +344,8 @@ fn key_of_constants(
     push_text(&mut key, format.time_zone.name());
     key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
-    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves];
+    let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
+    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins];
     catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
     key.extend(flags.map(u8::from));
     for (index, constant) in fingerprint.constants().iter().enumerate() {

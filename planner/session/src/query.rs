@@ -1,7 +1,8 @@
-//! SELECT and EXPLAIN. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
+//! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
 pub(crate) mod cursors;
 pub(crate) mod columns;
+pub(crate) mod explain;
 
 use std::sync::Arc;
 
@@ -22,24 +23,25 @@ use meridian_planner_catalog::statement_catalog::{Overlay, Past, StatementCatalo
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::Planning;
-use meridian_planner_physical::explain::{Measured, explain_json, explain_text};
 use meridian_planner_physical::heavy::stoppable;
+use meridian_planner_physical::joins::{Options, has_joins, prepare};
+use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
-use meridian_planner_syntax::statement::{ExplainOptions, Query, Statement};
+use meridian_planner_physical::survey::Surveyor;
+use meridian_planner_physical::table::survey_tables;
+use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use self::columns::text_column;
 use crate::dispatch::{learn_all, or_texts};
 use crate::plan_cache::generic_scan::GenericCatalog;
+use crate::plan_cache::has_join;
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::session::Session;
-use crate::settings::texts;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
 use crate::transaction::temporary::Temporary;
@@ -89,7 +91,17 @@ impl Session {
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
+        let committed =
+            Arc::new(ClusterSource { cluster: source.cluster.clone(), stamp: ReadStamp { own: None, ..stamp } });
+        let surveyor = Surveyor {
+            view: Arc::clone(&view),
+            source: Arc::clone(&committed) as Arc<dyn FragmentSource>,
+            sizes: committed,
+            context: self.gateway.tasks_for(Texts::None),
+            statistics: Arc::clone(&self.gateway.statistics),
+        };
         self.with_code(StatementCatalog {
+            surveyor: Arc::new(surveyor),
             actor: self.actor(&view),
             view: overlay.hide_chunks(view),
             overlay: Arc::new(overlay),
@@ -307,7 +319,8 @@ impl Session {
                 (Arc::new(template), Some(shape))
             }
         };
-        let plan = stoppable(cancellable(cancel, template.plan(asked)).await?, cancel)?;
+        let plan = cancellable(cancel, template.plan(asked)).await?;
+        let plan = if has_joins(&plan) { prepare(plan, self.join_options(cancel))? } else { stoppable(plan, cancel)? };
         let was_kept = new.is_none();
         if let Some(shape) = new {
             self.gateway.plans.keep(asked, shape, &template);
@@ -340,7 +353,26 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        Ok(stoppable(self.cut_plan(plan, cancel).await?, cancel)?)
+        Ok(prepare(self.uncut_plan(plan, cancel).await?, self.join_options(cancel))?)
+    }
+
+    fn join_options(&self, cancel: &CancellationToken) -> Options {
+        let settings = self.settings();
+        let (leaves, pushes_joins) =
+            (settings.is_on("meridian.enable_leaves"), settings.is_on("meridian.enable_join_pushdown"));
+        Options { leaves, pushes_joins, cancel: cancel.clone() }
+    }
+
+    async fn uncut_plan(
+        &self,
+        plan: &LogicalPlan,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        if has_join(plan)? {
+            cancellable(cancel, survey_tables(plan)).await?;
+        }
+        let base = &self.gateway.base;
+        cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await
     }
 
     /// The physical plan with its fragments. Its joins do not watch `cancel` yet.
@@ -349,59 +381,9 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let base = &self.gateway.base;
-        let plan = cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await?;
+        let plan = self.uncut_plan(plan, cancel).await?;
         let leaves = self.settings().is_on("meridian.enable_leaves");
         Ok(distribute(plan, leaves)?)
-    }
-
-    pub(crate) async fn explain(
-        &mut self,
-        options: ExplainOptions,
-        statement: &Statement,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        let started = Instant::now();
-        let (query, parameters) = match statement {
-            Statement::Query(query) => (query.clone(), parameters.to_vec()),
-            Statement::Execute { name, arguments } => {
-                let prepared = self.find_prepared(name)?;
-                if matches!(prepared.statement, Statement::Change(_)) {
-                    let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
-                    let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
-                    return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
-                }
-                let Statement::Query(query) = &prepared.statement else {
-                    return Err(SqlError::unsupported("EXPLAIN of this statement is not supported"));
-                };
-                (query.clone(), self.evaluate_arguments(name, arguments, &prepared.parameters)?)
-            }
-            Statement::Change(change) => {
-                return Box::pin(self.explain_change(options, change, parameters, cancel)).await;
-            }
-            Statement::Insert(_) => return Err(SqlError::unsupported("EXPLAIN INSERT is not supported")),
-            Statement::Refused(error) => return Err(error.clone()),
-            _ => return Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
-        };
-        let PlannedQuery { plan, was_kept, .. } = self.plan_or_fill(&query, &parameters, cancel).await?;
-        let planned = started.elapsed();
-        let mut measured = None;
-        if options.analyze {
-            let began = Instant::now();
-            let mut rows = self.start_plan(Arc::clone(&plan), None, cancel).await?;
-            while let Some(batch) = rows.next().await {
-                batch?;
-            }
-            measured = Some(Measured { planning: planned, execution: began.elapsed() });
-        }
-        let view = self.gateway.cluster.catalog.current();
-        let lines = if options.json {
-            vec![explain_json(plan.as_ref(), &view, was_kept, measured.as_ref())]
-        } else {
-            explain_text(plan.as_ref(), &view, was_kept, measured.as_ref())
-        };
-        texts(vec![text_column("QUERY PLAN")], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
     }
 
     /// Evaluates the arguments of `EXECUTE name(...)`.

@@ -33,6 +33,7 @@ use crate::context::GatewayContext;
 pub use crate::dml::bound_rows::Bound;
 use crate::dml::copy::CopyState;
 use crate::query::cursors::Cursors;
+use crate::query::explain::Watched;
 use crate::routines::Code;
 pub use crate::statement_snapshot::meta_deadline;
 use crate::transaction::open::OpenTransaction;
@@ -79,6 +80,7 @@ pub struct Session {
     /// Whether a workspace of the session was taken, after which it runs no statement.
     pub(crate) is_abandoned: bool,
     pub(crate) cursors: Cursors,
+    pub(crate) watched: Watched,
     pub(crate) code: Code,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
@@ -130,6 +132,7 @@ impl Session {
             is_abandoned: false,
             results: Vec::new(),
             cursors: Cursors::default(),
+            watched: Watched::default(),
             actor: Mutex::default(),
         }
     }

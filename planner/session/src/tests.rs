@@ -40,16 +40,19 @@ use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::gap_filling::physical::Planner;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::state::base_state;
+use meridian_planner_physical::explain::{Document, Drawing, Shown};
 use meridian_planner_physical::maintenance::ChunkMaintenance;
 use meridian_planner_physical::prune::Target;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{FragmentSource, PlannedFragment, Traffic};
+use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ChunkId, JobId, Refusal, TableId};
 
+use crate::plan_cache::generic_scan::ORDER_JOINS;
 use crate::plan_cache::tests::check_kept;
 
 /// Shards in memory, which record the number of rows that each fragment returned.
@@ -187,7 +190,15 @@ impl Bench {
         let (returned, compressed) = (Mutex::default(), Arc::default());
         let source = Arc::new(MemorySource { view: Arc::clone(&view), tables, returned, compressed });
         let environment = environment(zone);
+        let surveyor = Surveyor {
+            view: Arc::clone(&view),
+            source: Arc::clone(&source) as Arc<dyn FragmentSource>,
+            sizes: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
+            context: Arc::default(),
+            statistics: Arc::default(),
+        };
         let catalog = StatementCatalog {
+            surveyor: Arc::new(surveyor),
             actor: Arc::new(meridian_planner_catalog::actor::Actor::superuser()),
             view,
             overlay: Arc::new(Overlay::default()),
@@ -205,7 +216,7 @@ impl Bench {
             deferred: None,
             is_in_block: false,
         };
-        let base = base_state(Arc::new(RuntimeEnv::default()), Arc::new(Planner));
+        let base = base_state(Arc::new(RuntimeEnv::default()), Arc::new(Planner), Arc::new(ORDER_JOINS), 2);
         Self { base, catalog, source, zone: zone.to_owned(), environment }
     }
 
@@ -234,6 +245,14 @@ impl Bench {
     }
 
     /// The result of a new plan. Checks that a cached plan returns the same.
+    /// The answer of `EXPLAIN (COSTS OFF)`.
+    fn explain(&self, sql: &str) -> Document {
+        let (_, plan) = self.plan(sql).unwrap();
+        let text_of = |value: &_| crate::query::explain::text_of(value, &self.environment.format);
+        let root = Drawing::new(&self.catalog.view, Shown::default(), &text_of, &[&plan]).query(&plan);
+        Document { root, ..Document::default() }
+    }
+
     pub(crate) fn rows(&self, sql: &str) -> Result<Answer, SqlError> {
         let answer = self.rows_by_new_plan(sql);
         check_kept(self, sql, &answer);

@@ -10,15 +10,15 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use crate::calls::procedure_call;
 use crate::dialect::Postgres;
 use crate::name::{Name, identifier, object_name};
 use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
 use crate::statement::{
-    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, NewObject, OnCommit, Query, SetValue,
-    Statement, TransactionModes,
+    CreateObject, CreateTableAs, DropObjects, Dropped, Isolation, NewObject, OnCommit, Query, SetValue, Statement,
+    TransactionModes,
 };
 use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
@@ -28,6 +28,7 @@ use crate::statements::cursors::{close, declare, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::{discard, unlisten};
 use crate::statements::domains::create_domain;
+use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::create_extension;
 use crate::statements::hypertable::find_call;
 use crate::statements::lock_table::lock;
@@ -100,6 +101,11 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "drop" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "DROP TABLESPACE" }),
         "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => {
             Ok(Statement::Nothing { tag: "ALTER EXTENSION" })
+        }
+        "alter" if cursor.eat_words(&["alter", "foreign", "data", "wrapper", "timescaledb_fdw", "options"]) => {
+            cursor.expect(&Token::LParen)?;
+            cursor.up_to_close()?;
+            cursor.expect_end().map(|()| Statement::AlterWrapper)
         }
         "comment" => comment_on(cursor),
         "truncate" => update_delete::truncate(cursor),
@@ -646,57 +652,40 @@ fn parse_arguments(cursor: &mut Cursor) -> Result<Vec<ast::Expr>, SqlError> {
 
 fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let mut options = ExplainOptions { costs: true, ..ExplainOptions::default() };
     let is_list = cursor.peek() == Some(&Token::LParen)
         && !["select", "values", "with", "table"].iter().any(|word| cursor.is_word_at(1, word))
         && cursor.rest().get(1).is_some_and(|token| token.token != Token::LParen);
-    if is_list {
-        cursor.skip(1);
-        explain_options(cursor, &mut options)?;
+    let written = if is_list {
+        explain_options(cursor)?
     } else {
-        options.analyze = cursor.eat_word("analyze") || cursor.eat_word("analyse");
-        options.verbose = cursor.eat_word("verbose");
-    }
+        let words = ["analyze", "analyse", "verbose"].into_iter().filter(|word| cursor.eat_word(word));
+        words.map(|word| (word.to_owned(), None)).collect()
+    };
+    let options = ExplainOptions::try_new(&written)?;
     let statement = Box::new(parse_statement(cursor)?);
     match *statement {
         Statement::Change(_)
         | Statement::Query(_)
         | Statement::Insert(_)
+        | Statement::Merge(_)
         | Statement::Execute { .. }
         | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }
 
-fn explain_options(cursor: &mut Cursor, options: &mut ExplainOptions) -> Result<(), SqlError> {
+fn explain_options(cursor: &mut Cursor) -> Result<Vec<(String, Option<String>)>, SqlError> {
+    let mut options = Vec::new();
+    cursor.skip(1);
     loop {
         let name = cursor.identifier()?;
         let value = match cursor.peek() {
             Some(Token::Comma | Token::RParen) | None => None,
             _ => Some(single_value(cursor)?),
         };
-        let on = !matches!(value.as_deref(), Some("off" | "false" | "0"));
-        match name.as_str() {
-            "analyze" | "analyse" => options.analyze = on,
-            "verbose" => options.verbose = on,
-            "costs" => options.costs = on,
-            "buffers" | "settings" | "timing" | "summary" | "wal" | "generic_plan" | "memory" | "serialize" => {}
-            "format" => match value.as_deref() {
-                Some("json") => options.json = true,
-                Some("text") => options.json = false,
-                Some("xml" | "yaml") => {
-                    return Err(SqlError::unsupported("EXPLAIN supports FORMAT TEXT and FORMAT JSON"));
-                }
-                other => {
-                    let other = other.unwrap_or_default();
-                    let message = format!("unrecognized value for EXPLAIN option \"format\": \"{other}\"");
-                    return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
-                }
-            },
-            _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized EXPLAIN option \"{name}\""))),
-        }
+        options.push((name, value));
         if cursor.eat(&Token::RParen) {
-            return Ok(());
+            return Ok(options);
         }
         cursor.expect(&Token::Comma)?;
     }
@@ -708,6 +697,7 @@ mod tests {
 
     use super::*;
     use crate::statement::InsertSource;
+    use crate::statements::explain::ExplainFormat;
     use crate::trees::parse_expression;
 
     fn one(sql: &str) -> Statement {
@@ -823,7 +813,7 @@ mod tests {
         let Statement::Explain { options, .. } = one("EXPLAIN (ANALYZE, BUFFERS off, FORMAT JSON) SELECT 1") else {
             panic!()
         };
-        assert!(options.analyze && options.json);
+        assert!(options.analyze && options.summary && options.format == ExplainFormat::Json);
         assert!(matches!(one("EXPLAIN (SELECT 1)"), Statement::Explain { .. }));
     }
 }

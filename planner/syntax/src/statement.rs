@@ -20,6 +20,7 @@ use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
 use crate::statements::constraints::ConstraintSpec;
 use crate::statements::continuous::ContinuousStatement;
+use crate::statements::explain::ExplainOptions;
 use crate::statements::insert_values::Values;
 use crate::statements::locking::LockingQuery;
 use crate::statements::merge::Merge;
@@ -119,10 +120,10 @@ pub enum Statement {
         name: String,
     },
     ShowAll,
-    /// VACUUM or ANALYZE, with a query for each table that it names.
+    /// VACUUM or ANALYZE, with each table that it names and a query of the named columns.
     Vacuum {
         tag: &'static str,
-        queries: Vec<String>,
+        queries: Vec<(Name, String)>,
     },
     /// Resets one parameter, or all for `None`.
     Reset {
@@ -134,6 +135,8 @@ pub enum Statement {
     Nothing {
         tag: &'static str,
     },
+    /// Options of `timescaledb_fdw`, such as its reference tables.
+    AlterWrapper,
     /// SET CONSTRAINTS; without names, ALL.
     SetConstraints {
         names: Vec<Name>,
@@ -596,12 +599,4 @@ pub enum Direction {
     Absolute(i64),
     /// Moves to the row at that distance, and returns it.
     Relative(i64),
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ExplainOptions {
-    pub analyze: bool,
-    pub verbose: bool,
-    pub json: bool,
-    pub costs: bool,
 }

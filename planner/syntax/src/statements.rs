@@ -1,5 +1,6 @@
 //! The parsers of statements, one file for each family.
 
+pub mod explain;
 pub mod roles;
 pub mod sequences;
 pub mod columns;

@@ -84,6 +84,12 @@ pub const KEYS: &[Key] = &[
         meaning: "memory for running statements of an access node; 0: a quarter of node.memory",
     },
     Key {
+        name: "sql.threads",
+        form: Form::Count,
+        default: "0",
+        meaning: "threads that compute one statement on an access node; 0: one for each core",
+    },
+    Key {
         name: "sql.temporary_files",
         form: Form::Bytes,
         default: "16GiB",

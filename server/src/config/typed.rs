@@ -25,6 +25,8 @@ pub struct Config {
     pub sql_advertise: Option<String>,
     pub memory: MemoryKeys,
     pub temporary_bytes_max: u64,
+    /// Threads for one statement.
+    pub sql_threads: usize,
     /// PEM files for TLS; `None` for no TLS.
     pub sql_certificate: Option<PathBuf>,
     pub sql_key: Option<PathBuf>,
@@ -103,6 +105,10 @@ impl Config {
             sql_advertise: Some(settings.text("sql.advertise")).filter(|address| !address.is_empty()),
             memory: MemoryKeys::read(settings),
             temporary_bytes_max: settings.count("sql.temporary_files"),
+            sql_threads: match number::<u8>(settings, "sql.threads")? {
+                0 => std::thread::available_parallelism().map_or(1, usize::from),
+                threads => threads.into(),
+            },
             sql_certificate: path(settings, "sql.certificate"),
             sql_key: path(settings, "sql.key"),
             sql_client_ca: path(settings, "sql.client_ca"),

@@ -109,7 +109,7 @@ fn where_it_ran(document: &str) -> String {
 }
 
 fn collect_scans<'a>(plan: &'a Value, scans: &mut Vec<(&'a str, &'a Value)>) {
-    if let Some(table) = plan["Node Type"].as_str().and_then(|title| title.strip_prefix("Remote Scan on ")) {
+    if let Some(table) = plan["Relation Name"].as_str().filter(|_| plan["Node Type"] == "Remote Scan") {
         scans.push((table, plan));
         return;
     }
@@ -141,11 +141,12 @@ mod tests {
     #[test]
     fn a_plan_becomes_one_sentence_per_table() {
         let plan = r#"[{"Plan": {"Node Type": "Sort", "Plans": [{"Node Type": "Hash Join", "Plans": [
-            {"Node Type": "Remote Scan on flights", "Pushed": "filter, partial aggregate",
+            {"Node Type": "Remote Scan", "Relation Name": "flights", "Pushed": "filter, partial aggregate",
              "Chunks": {"scanned": 3, "pruned": 9}, "Data Node": [
                 {"Node": "dn1", "rows scanned": 100, "rows returned": 2, "bytes": 1024},
                 {"Node": "dn2", "rows scanned": 50, "rows returned": 1, "bytes": 512}]},
-            {"Node Type": "Remote Scan on airlines", "Chunks": {"scanned": 1, "pruned": 0}, "Data Node": [
+            {"Node Type": "Remote Scan", "Relation Name": "airlines",
+             "Chunks": {"scanned": 1, "pruned": 0}, "Data Node": [
                 {"Node": "dn3", "rows scanned": 16, "rows returned": 16, "bytes": 2048}]}]}]}}]"#;
         assert_eq!(
             where_it_ran(plan),

@@ -90,6 +90,7 @@ impl Access {
         let transactions = Transactions::new(cluster.clone(), producer);
         let resources = StatementResources {
             memory_bytes: budgets.statements,
+            threads: config.sql_threads,
             temporary_files,
             temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
         };

@@ -130,7 +130,22 @@ const QUERIES: &[(&str, &str)] = &[
         "SELECT time_bucket('1 day', time, 'Asia/Kathmandu') AS day, count(*) FROM m GROUP BY day ORDER BY day",
         "Chunk Scan",
     ),
-    ("SELECT time_bucket('1 month', time) AS month, count(*) FROM m GROUP BY month ORDER BY 1", "Chunk Scan"),
+    ("SELECT time_bucket('1 month', time) AS month, count(*) FROM m GROUP BY month ORDER BY 1", "Bucket Scan"),
+    ("SELECT date_trunc('hour', time), device, sum(n) FROM m GROUP BY 1, 2 ORDER BY 1 DESC, 2 LIMIT 15", "Bucket Scan"),
+    ("SELECT date_trunc('week', time), avg(n), first(n, time) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT date_trunc('year', time), avg(price), last(n, time) FROM m GROUP BY 1 ORDER BY 1 LIMIT 1", "Bucket Scan"),
+    ("SELECT date_trunc('day', time, 'UTC-05:30'), count(*) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    (
+        "SELECT date_trunc('day', time, 'Asia/Kathmandu'), device, avg(rare), max(n) FROM m WHERE time > '2000-01-01Z' \
+         GROUP BY 1, 2 ORDER BY 1 DESC, 2 LIMIT 12",
+        "Bucket Scan",
+    ),
+    ("SELECT time::date, count(*) FROM m WHERE time::date > '2024-01-01' GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    (
+        "SELECT extract(hour FROM time_bucket('1 hour', time)), sum(n) FROM m GROUP BY 1 ORDER BY 1 LIMIT 3",
+        "Bucket Scan",
+    ),
+    ("SELECT count(*) FROM m WHERE date_trunc('day', time) = '2024-01-02Z'", "Metadata Aggregate"),
     (
         "SELECT n FROM m WHERE device = 'd2' AND time BETWEEN '2024-01-02Z' AND '2024-01-02 01:00Z' ORDER BY n",
         "Chunk Scan",

@@ -91,12 +91,20 @@ impl RowRanges {
     #[must_use]
     pub fn keep(&self, bits: &BooleanBuffer) -> Self {
         let mut kept = Self::default();
-        let mut from = 0;
-        for range in &self.0 {
-            for (start, end) in bits.slice(from, range.len()).set_slices() {
-                kept.push(range.start + start..range.start + end);
+        // `first` is the bit of the first row in `ranges`.
+        let (mut ranges, mut first) = (self.0.as_slice(), 0);
+        for (mut start, end) in bits.set_slices() {
+            while let [range, rest @ ..] = ranges
+                && start < end
+            {
+                let next = first + range.len();
+                if start < next {
+                    kept.push(range.start + (start - first)..range.start + (end.min(next) - first));
+                    start = end.min(next);
+                } else {
+                    (ranges, first) = (rest, next);
+                }
             }
-            from += range.len();
         }
         kept
     }

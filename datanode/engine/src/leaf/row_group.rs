@@ -6,14 +6,17 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 
+use arrow::array::BooleanBufferBuilder;
 use arrow::array::{Array, ArrayRef, BooleanArray, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take};
+use meridian_proto::rows::bits_of;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, Ts};
 
 use super::cache::{EndRows, LeafCache};
 use super::newest::Newest;
+use super::predicate::PASSING_SHARE_MAX;
 use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
 use super::runs::Runs;
@@ -24,6 +27,9 @@ use crate::pace::breathe_reading;
 use crate::scan::{Bound, Ends, Series, Value};
 use crate::segment::SegmentReader;
 use crate::visibility::View;
+
+/// Rows that a predicate tests without a pause.
+const TESTED_ROWS_MAX: usize = 4096;
 
 pub struct RowGroupScan<'a, F: DiskFile> {
     pub reader: &'a Rc<SegmentReader<F>>,
@@ -156,6 +162,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let mut left =
             Narrowed { rows, columns: Loaded { bytes_read: loaded.bytes_read, ..Loaded::default() }, is_exact };
         let by_row = self.narrow_by_time(&mut left, by_row).await?;
+        self.narrow_by_predicates(&mut left, columns, predicates).await?;
         self.narrow_by_row(&mut left, by_row).await?;
         self.gather(columns, runs.as_deref(), left).await
     }
@@ -243,6 +250,63 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         bounds.partition(|(column, bound)| Some(column.id) == time && ends_of(bound).is_some())
     }
 
+    /// Drops the rows that fail those predicates which have dropped most rows so far, the strictest first.
+    async fn narrow_by_predicates(
+        &self,
+        left: &mut Narrowed,
+        wanted: &[Column],
+        predicates: &[SeriesPredicate],
+    ) -> Result<(), EngineError> {
+        let is_of_rows = |predicate: &&SeriesPredicate| self.judges(std::slice::from_ref(*predicate)).is_empty();
+        let mut strict: Vec<_> = predicates.iter().filter(is_of_rows).collect();
+        strict.retain(|predicate| predicate.passing_share() <= PASSING_SHARE_MAX);
+        strict.sort_by(|one, other| one.passing_share().total_cmp(&other.passing_share()));
+        for predicate in strict {
+            let columns: Option<Vec<_>> =
+                predicate.columns.iter().map(|at| self.schema.columns.get(*at).cloned()).collect();
+            let Some(columns) = columns.filter(|_| !left.rows.is_empty()) else { continue };
+            let tried = left.rows.count();
+            let passing =
+                self.passing(left, &columns, wanted, predicate).await?.filter(|passing| passing.len() == tried);
+            let passed = passing.as_ref().map_or(tried, BooleanBuffer::count_set_bits);
+            predicate.count(tried, passed);
+            if let Some(passing) = passing.filter(|_| passed as f64 <= tried as f64 * PASSING_SHARE_MAX) {
+                left.keep(&passing)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The rows that may satisfy a predicate on `columns`; `None` if it fails, or if its test would save nothing.
+    /// A text is tested only through its dictionary, each entry once.
+    async fn passing(
+        &self,
+        left: &mut Narrowed,
+        columns: &[Column],
+        wanted: &[Column],
+        predicate: &SeriesPredicate,
+    ) -> Result<Option<BooleanBuffer>, EngineError> {
+        if let [column] = columns
+            && let Some((terms, bytes_read)) =
+                self.reader.read_terms(self.row_group, column, left.rows.as_slice()).await?
+        {
+            left.columns.bytes_read += bytes_read;
+            let Some(passes) = tested(predicate, &[terms.entries]).await else { return Ok(None) };
+            let passes: Vec<bool> = passes.iter().collect();
+            let rows = bits_of(&terms.codes, |code| passes[code as usize]);
+            // NULL has no entry, and may pass.
+            return Ok(Some(terms.nulls.map_or_else(|| rows.clone(), |nulls| &rows | &!nulls.inner())));
+        }
+        let is_unread =
+            |column: &Column| left.columns.get(column.id).is_none() && columns.iter().all(|of| of.id != column.id);
+        if !wanted.iter().any(is_unread) || !columns.iter().all(|column| column.sql_type.arrow().is_primitive()) {
+            return Ok(None);
+        }
+        self.load_rows(columns, left).await?;
+        let arrays: Vec<_> = columns.iter().filter_map(|column| left.columns.get(column.id).cloned()).collect();
+        Ok(tested(predicate, &arrays).await)
+    }
+
     /// Drops rows outside of bounds on columns that are stored as dictionaries here: each distinct value is compared
     /// only once. Returns the other bounds.
     async fn narrow_by_term<'b>(
@@ -262,7 +326,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             let found = within(&terms.entries, &column.sql_type, bound);
             left.is_exact &= found.is_exact;
             let is_within: Vec<bool> = found.rows.iter().collect();
-            let rows = BooleanBuffer::collect_bool(terms.codes.len(), |row| is_within[terms.codes[row] as usize]);
+            let rows = bits_of(&terms.codes, |code| is_within[code as usize]);
             left.keep(&match &terms.nulls {
                 Some(nulls) => &rows & nulls.inner(),
                 None => rows,
@@ -603,6 +667,18 @@ impl Search<'_> {
         }
         self.key.iter().map(|position| take(runs.keys(*position), run_of, None).map_err(flaw)).collect()
     }
+}
+
+/// A predicate's answers, with a pause for the shard's other work after each piece of the columns.
+async fn tested(predicate: &SeriesPredicate, columns: &[ArrayRef]) -> Option<BooleanBuffer> {
+    let rows = columns.first()?.len();
+    let mut answers = BooleanBufferBuilder::new(rows);
+    for start in (0..rows).step_by(TESTED_ROWS_MAX) {
+        let piece: Vec<_> = columns.iter().map(|of| of.slice(start, TESTED_ROWS_MAX.min(rows - start))).collect();
+        answers.append_buffer(&(predicate.test)(&piece)?);
+        breathe_reading().await;
+    }
+    (answers.len() == rows).then(|| answers.finish())
 }
 
 /// Range of time that all bounds together leave, both ends included.

@@ -7,6 +7,7 @@ use arrow::datatypes::{
     Time64MicrosecondType, TimestampMicrosecondType,
 };
 use meridian_proto::SqlType;
+use meridian_proto::rows::bits_of;
 
 use crate::scan::{Bound, Value};
 
@@ -46,7 +47,7 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             let (low, high) = ends(bound, |value| if let Value::Decimal(value) = value { Some(*value) } else { None })?;
             let (low, high) = (low.unwrap_or(i128::MIN), high.unwrap_or(i128::MAX));
             let values = array.as_primitive_opt::<Decimal128Type>()?.values();
-            (BooleanBuffer::collect_bool(values.len(), |row| (low..=high).contains(&values[row])), true)
+            (bits_of(values, |value| (low <= value) & (value <= high)), true)
         }
         SqlType::Text | SqlType::Varchar(_) => {
             let strings = array.as_string_opt::<i32>()?;
@@ -93,8 +94,8 @@ where
     let (low, high) = ends(bound, |value| if let Value::Int(value) = value { Some(*value) } else { None })?;
     let (low, high) = (low.unwrap_or(i64::MIN), high.unwrap_or(i64::MAX));
     let values = array.as_primitive_opt::<T>()?.values();
-    Some(BooleanBuffer::collect_bool(values.len(), |row| {
-        let value: i64 = values[row].into();
+    Some(bits_of(values, |value| {
+        let value: i64 = value.into();
         (low <= value) & (value <= high)
     }))
 }
@@ -107,8 +108,8 @@ where
     let (low, high) = ends(bound, |value| if let Value::Float(value) = value { Some(*value) } else { None })?;
     let (low, high) = (low.unwrap_or(f64::NAN), high.unwrap_or(f64::NAN));
     let values = array.as_primitive_opt::<T>()?.values();
-    Some(BooleanBuffer::collect_bool(values.len(), |row| {
-        let value: f64 = values[row].into();
+    Some(bits_of(values, |value| {
+        let value: f64 = value.into();
         !((value < low) | (value > high))
     }))
 }

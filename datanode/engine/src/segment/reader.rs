@@ -421,7 +421,7 @@ impl<F: DiskFile> SegmentReader<F> {
         column: &Column,
         ranges: &[Range<usize>],
     ) -> Result<Option<(Terms, u64)>, EngineError> {
-        let is_bytes = matches!(column.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Bytea);
+        let is_bytes = matches!(column.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Bytea | SqlType::Jsonb);
         let Some(at) = self.positions(std::slice::from_ref(column))?[0].filter(|_| is_bytes) else { return Ok(None) };
         let page = &self.footer.get().row_groups[row_group].pages[at];
         if page.encoding != Encoding::Terms.code() {

@@ -10,6 +10,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
 use futures::future::join;
+use meridian_proto::ChunkId;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Refusal};
 
@@ -68,6 +69,10 @@ pub struct ScanStream<D: Disk = GlommioDisk> {
     ready: VecDeque<RecordBatch>,
     memory: Vec<RecordBatch>,
     facts: Option<Facts>,
+    /// One of so many row groups is read.
+    step: u64,
+    /// Row groups that were read or skipped for a sample.
+    passed: u64,
     statistics: ScanStatistics,
 }
 
@@ -116,6 +121,8 @@ impl<D: Disk> ScanStream<D> {
             pieces: VecDeque::new(),
             ahead: None,
             is_drained: false,
+            step: 1,
+            passed: 0,
             ready: VecDeque::new(),
             memory,
             statistics,
@@ -126,6 +133,20 @@ impl<D: Disk> ScanStream<D> {
     #[must_use]
     pub fn counted_in(self, memory: &Rc<ScanMemory>) -> Self {
         Self { held: Rc::clone(memory), ..self }
+    }
+
+    /// Reads only one of `step` row groups, for statistics. Chunks begin their count at different row groups.
+    #[must_use]
+    pub fn sampled(mut self, step: u64, chunk: ChunkId) -> Self {
+        (self.step, self.passed) = (step.max(1), chunk.0);
+        let memory = std::mem::take(&mut self.memory);
+        self.memory = memory.into_iter().filter(|_| self.is_sampled()).collect();
+        self
+    }
+
+    fn is_sampled(&mut self) -> bool {
+        self.passed += 1;
+        self.passed.is_multiple_of(self.step)
     }
 
     /// The Arrow schema of the batches.
@@ -282,7 +303,8 @@ impl<D: Disk> ScanStream<D> {
         self.chunk.check_not_replaced()?;
         segment.find_hits(&reader, &self.deletions).await?;
         let all = reader.row_groups().len();
-        let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let mut pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        pieces.retain(|_| self.is_sampled());
         self.statistics.row_groups_pruned += (all - pieces.len()) as u64;
         if pieces.is_empty() {
             self.statistics.segments_pruned += 1;

@@ -184,7 +184,7 @@ impl Cluster {
         }
         let snapshot = gateway.snapshot().await.ok()?;
         for (chunk, node) in all() {
-            gateway.read_at(&snapshot, chunk, node).await.ok()?;
+            gateway.inspect(&snapshot, chunk, node).await.ok()?;
         }
         gateway.read_all(&snapshot).await.ok().map(drop)
     }

@@ -109,9 +109,15 @@ impl Gateway {
         self.member.ask(chunk, serve).await
     }
 
-    /// Reads one chunk at its primary.
+    /// Reads one chunk at its primary (R28).
     pub async fn read(&self, at: &Snapshot, chunk: ChunkId) -> Result<Vec<Row>, Refusal> {
         let snapshot = at.timestamp;
+        if self.cluster().has(Plant::BackupServesReads)
+            && let Some(backup) = self.cluster().set_of(chunk).in_sync.last()
+        {
+            let read = async move |node: Rc<Node>| node.scan(chunk, &View { snapshot, ..View::default() }, Lsn(0));
+            return Ok(self.note_read(at, chunk, self.member.ask_node(*backup, read).await?));
+        }
         let read = async move |node: Rc<Node>, route| {
             let (view, lsn) = node.begin_read(route, snapshot).await?;
             node.scan(chunk, &view, lsn)
@@ -119,13 +125,10 @@ impl Gateway {
         Ok(self.note_read(at, chunk, self.insist(chunk, read).await?))
     }
 
-    /// Reads one chunk at any replica, once that has the position which the primary names (R23).
-    pub async fn read_at(&self, at: &Snapshot, chunk: ChunkId, replica: NodeId) -> Result<Vec<Row>, Refusal> {
+    /// Checks the rows of any replica, once that has the primary's log. No statement reads like this.
+    pub(super) async fn inspect(&self, at: &Snapshot, chunk: ChunkId, replica: NodeId) -> Result<Vec<Row>, Refusal> {
         let snapshot = at.timestamp;
-        let (view, lsn) = match self.cluster().has(Plant::BackupServesReads) {
-            true => (View { snapshot, ..View::default() }, Lsn(0)),
-            false => self.insist(chunk, async move |node, route| node.begin_read(route, snapshot).await).await?,
-        };
+        let (view, lsn) = self.insist(chunk, async move |node, route| node.begin_read(route, snapshot).await).await?;
         let rows = self.member.ask_node(replica, async move |node| node.scan(chunk, &view, lsn)).await?;
         Ok(self.note_read(at, chunk, rows))
     }

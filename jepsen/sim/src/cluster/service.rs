@@ -160,7 +160,7 @@ impl Node {
         self.serve(route, |chunk| chunk.replica.resolve(&resolve)).await
     }
 
-    /// Returns a reader's view, and the LSN from which on any replica can serve it (R23).
+    /// Returns a reader's view, and the LSN up to which the scan needs the log.
     pub async fn begin_read(self: &Rc<Self>, mut route: Route, snapshot: Ts) -> Result<(View, Lsn), Refusal> {
         let cluster = self.cluster();
         if cluster.has(Plant::QuestionByOldView) {

@@ -187,7 +187,7 @@ impl Cluster {
         }
         set.in_sync_min = set.in_sync.len().min(self.network.pick(&[1, 1, 2]));
         if self.network.below(5) == 0 {
-            // A reference table: all other nodes follow its log.
+            // Followers come with moves, and these stay for the whole run.
             set.followers = NODES.into_iter().filter(|node| !set.in_sync.contains(node)).collect();
         }
         self.create_chunk(set);
@@ -220,7 +220,7 @@ impl Gateway {
                 let is_written = transaction.write(planned).await.is_ok();
                 transaction.end(is_written).await;
             }
-            8 => _ = self.read_at(&self.snapshot().await?, chunk, network.pick(&NODES)).await?,
+            8 => _ = self.read(&self.snapshot().await?, chunk).await?,
             9 if self.member.view().is_enforcing() => self.prove(chunk).await?,
             _ => {
                 // The snapshot may be held over a failover.

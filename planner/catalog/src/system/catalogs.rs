@@ -79,7 +79,7 @@ fn class(relation: &RelationRow) -> Named {
         ("relowner", relation.owner.0.into()),
         ("relacl", relation.access.clone().into()),
         ("reloptions", relation.options.clone().into()),
-        ("reltuples", ROW_ESTIMATE_UNKNOWN.into()),
+        ("reltuples", relation.rows.unwrap_or(ROW_ESTIMATE_UNKNOWN).into()),
         ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
         ("relkind", kind.into()),
         ("relnatts", (relation.columns.len() as i64).into()),

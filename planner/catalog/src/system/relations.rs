@@ -69,6 +69,8 @@ pub(super) struct RelationRow {
     /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
     /// foreign keys only where there are triggers.
     pub has_triggers: bool,
+    /// The estimated rows of a table that was surveyed.
+    pub rows: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -130,6 +132,7 @@ impl RelationRow {
             checks: 0,
             options: None,
             has_triggers: false,
+            rows: None,
         }
     }
 }
@@ -172,6 +175,7 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
             let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
             defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
         }
+        row.rows = catalog.surveyor.statistics.of(&table).map(|known| known.rows.round() as i64);
         row.has_triggers =
             catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));

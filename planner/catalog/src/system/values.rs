@@ -14,6 +14,7 @@ pub(super) enum Value {
     Null,
     Flag(bool),
     Number(i64),
+    Real(f64),
     Text(String),
     Texts(Vec<String>),
     Numbers(Vec<i64>),
@@ -74,6 +75,7 @@ impl Value {
             (Self::Null, _) => ScalarValue::try_from(data_type),
             (Self::Flag(flag), _) => Ok(ScalarValue::Boolean(Some(*flag))),
             (Self::Number(number), _) => ScalarValue::Int64(Some(*number)).cast_to(data_type),
+            (Self::Real(number), _) => ScalarValue::Float64(Some(*number)).cast_to(data_type),
             (Self::Text(text), _) => Ok(ScalarValue::Utf8(Some(text.clone()))),
             (Self::Texts(texts), _) => {
                 Ok(list(texts.iter().map(|text| ScalarValue::Utf8(Some(text.clone()))), &DataType::Utf8))

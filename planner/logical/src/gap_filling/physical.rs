@@ -17,8 +17,9 @@ use meridian_fragment::gap_fill::{GapFillExec, Settings};
 use meridian_planner_base::at_once::Planned;
 
 use super::node::GapFill;
+use crate::rules::decorrelate::AsOfJoin;
 
-/// DataFusion's planner, with the operator that fills gaps.
+/// DataFusion's planner, with the operator that fills gaps and the as-of join.
 #[derive(Debug)]
 pub struct Planner;
 
@@ -44,7 +45,10 @@ impl ExtensionPlanner for Planner {
         _session: &'h dyn Session,
         _context: &'i PhysicalPlanningContext,
     ) -> BoxFuture<'f, Result<Option<Arc<dyn ExecutionPlan>>>> {
-        Box::pin(ready(Self::plan_gaps(node, inputs)))
+        Box::pin(ready(match node.as_any().downcast_ref::<AsOfJoin>() {
+            Some(join) => join.physical(inputs).map(Some),
+            None => Self::plan_gaps(node, inputs),
+        }))
     }
 }
 

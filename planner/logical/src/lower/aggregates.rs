@@ -287,6 +287,8 @@ impl Lowering<'_> {
 
     /// Adds a call of one of DataFusion's aggregates, and returns the column of its result.
     pub(super) fn emit(&mut self, sink: &mut Sink, name: &str, values: Vec<Value>, clauses: &Clauses) -> Result<Value> {
+        let is_plain = clauses.over.is_none() && !clauses.is_distinct;
+        let (name, values) = if is_plain { self.over_wide_decimals(name, values) } else { (name, values) };
         let mut function = self.find_aggregate(name)?;
         let first = values.first().map(|value| value.expr.clone());
         let values = self.fitted(function.as_ref(), values)?;

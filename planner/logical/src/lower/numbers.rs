@@ -1,14 +1,18 @@
 //! Arithmetic, and the Arrow types of numerics. A numeric stays a decimal as long as every value fits 38 digits with
-//! one scale. Otherwise it is a byte string ("without limits"), on which only our kernels compute.
+//! one scale. Otherwise it is a byte string ("without limits"), on which only our kernels compute. Within a chain of
+//! operators, and into a sum or an average, results of up to 76 digits are handed on as decimals of 256 bits.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
-use datafusion::common::ScalarValue;
+use arrow::datatypes::{DataType, Field};
+use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
-use datafusion::logical_expr::{Expr, Operator, binary_expr};
+use datafusion::logical_expr::{Expr, ExprSchemable, Operator, binary_expr};
+use meridian_hyperfunctions::SUMMED_DIGITS_MAX;
 use meridian_hyperfunctions::arithmetic::decimal_to_double;
-use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed};
+use meridian_hyperfunctions::decimals::result_type;
+use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed, numeric_function};
 use meridian_pgtypes::Format;
 use meridian_planner_binder::types::{Type, record_of};
 use meridian_proto::SqlType;
@@ -33,6 +37,14 @@ impl Lowering<'_> {
             return Ok(left.with(op, right));
         }
         if *result == Type::Numeric {
+            let (wide_left, wide_right) = (self.wide_decimal(&left), self.wide_decimal(&right));
+            let (of_left, of_right) = (wide_left.as_ref().unwrap_or(&left), wide_right.as_ref().unwrap_or(&right));
+            if let Some(data_type) = result_type(op, &of_left.data_type, &of_right.data_type) {
+                let operands = vec![wide_left.unwrap_or(left), wide_right.unwrap_or(right)];
+                let result = self.kernel(&format!("decimal_{word}"), operands)?;
+                let is_wide = matches!(data_type, DataType::Decimal256(..));
+                return if is_wide { self.kernel("numeric_value", vec![result]) } else { Ok(result) };
+            }
             if op == Operator::Divide || !fits(op, &left.data_type, &right.data_type) {
                 return self.kernel(&format!("numeric_{word}"), vec![left, right]);
             }
@@ -48,6 +60,32 @@ impl Lowering<'_> {
             _ if result.is_float() => self.kernel(&format!("float_{word}"), vec![left, right]),
             Operator::Divide | Operator::Modulo => Ok(left.with(op, right)),
             _ => self.kernel(&format!("int_{word}"), vec![left, right]),
+        }
+    }
+
+    /// The decimal of 256 bits that [`Self::arithmetic`] has turned into this byte string.
+    fn wide_decimal(&self, value: &Value) -> Option<Value> {
+        let Expr::ScalarFunction(call) = &value.expr else { return None };
+        let [decimal] = call.args.as_slice() else { return None };
+        if call.func != numeric_function("numeric_value") {
+            return None;
+        }
+        let field = |column: &Column| {
+            let field = Field::new(&column.name, self.columns.get(column)?.clone(), true);
+            Some((column.relation.clone(), Arc::new(field)))
+        };
+        let fields = decimal.column_refs().into_iter().map(field).collect::<Option<_>>()?;
+        let data_type = decimal.get_type(&DFSchema::new_with_metadata(fields, HashMap::new()).ok()?).ok()?;
+        matches!(data_type, DataType::Decimal256(..)).then(|| Value::new(decimal.clone(), data_type))
+    }
+
+    /// The aggregate and its arguments, with wide decimals in place of byte strings where it can add those.
+    pub(super) fn over_wide_decimals<'n>(&self, name: &'n str, values: Vec<Value>) -> (&'n str, Vec<Value>) {
+        let fits = |wide: &Value| matches!(wide.data_type, DataType::Decimal256(..=SUMMED_DIGITS_MAX, _));
+        match (name, values.first().and_then(|value| self.wide_decimal(value)).filter(fits)) {
+            ("sum", Some(wide)) => ("decimal_sum", vec![wide]),
+            ("avg", Some(wide)) => ("decimal_avg", vec![wide]),
+            _ => (name, values),
         }
     }
 

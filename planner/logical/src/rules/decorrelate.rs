@@ -4,9 +4,12 @@
 //! that a subquery refers to are computed once (`outer_rows`). Then the subquery is evaluated for all values at once
 //! that its outer columns have in those rows (`push`). Last, its rows are joined to the outer rows by these values.
 //! This rewrite is right for every subquery whose operators `push` knows, and takes one more join than `plain`.
+//! A subquery for the nearest row in time becomes an as-of join instead (`nearest`).
 
 mod scope;
 mod outer_rows;
+mod as_of;
+mod nearest;
 mod plain;
 mod push;
 mod results;
@@ -15,7 +18,7 @@ use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema, ExprSchema, JoinConstraint, JoinType, NullEquality, Result};
+use datafusion::common::{Column, DFSchema, ExprSchema, JoinConstraint, JoinType, NullEquality, Result, ScalarValue};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
@@ -23,6 +26,8 @@ use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuild
 use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::{PlanWalk, TreeWalk};
 
+pub(crate) use self::as_of::{AsOfJoin, filter_outer_rows};
+use self::nearest::{beside_columns, join_nearest};
 use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
@@ -32,7 +37,9 @@ use self::scope::{OuterColumn, as_outer, outer_columns, subquery_of};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
 #[derive(Debug)]
-pub(crate) struct Decorrelate;
+pub(crate) struct Decorrelate {
+    pub has_as_of_joins: bool,
+}
 
 impl AnalyzerRule for Decorrelate {
     fn name(&self) -> &str {
@@ -43,7 +50,7 @@ impl AnalyzerRule for Decorrelate {
         if !may_change(&plan)? {
             return Ok(plan);
         }
-        let plan = Walk::default().plan(plan)?;
+        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }.plan(plan)?;
         plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
     }
 }
@@ -62,9 +69,9 @@ fn may_change(plan: &LogicalPlan) -> Result<bool> {
     Ok(found)
 }
 
-#[derive(Default)]
 struct Walk {
     names: Names,
+    has_as_of_joins: bool,
 }
 
 impl Walk {
@@ -152,7 +159,7 @@ impl Walk {
         // Simple conditions come first, so that subqueries are not evaluated for rows that those drop.
         let input = filtered(Arc::unwrap_or_clone(filter.input), simple)?;
         let rows = OuterRows::new(input, &columns_of_all(&ours, &schema)?, &self.names)?;
-        let mut results = Results::new(&rows);
+        let mut results = Results::new(&rows, self.has_as_of_joins);
         for term in ours {
             others.push(results.condition(term)?);
         }
@@ -170,7 +177,7 @@ impl Walk {
         }
         let columns = columns_of_all(&projection.expr, projection.input.schema())?;
         let rows = OuterRows::new(Arc::unwrap_or_clone(projection.input), &columns, &self.names)?;
-        let mut results = Results::new(&rows);
+        let mut results = Results::new(&rows, self.has_as_of_joins);
         let exprs = projection.expr.into_iter().map(|expr| results.value(expr)).collect::<Result<Vec<_>>>()?;
         let columns = named(exprs, &projection.schema).collect::<Vec<_>>();
         let plan = LogicalPlanBuilder::from(results.finish()).project(columns)?.build()?;
@@ -185,6 +192,9 @@ impl Walk {
         if columns.is_empty() || is_plain(&join.right, Conditions::Any)? {
             return Ok(LogicalPlan::Join(join));
         }
+        if let Some(plan) = self.as_of_join(&join)? {
+            return Ok(plan);
+        }
         // LATERAL: the right side is a subquery that returns rows.
         let schema = Arc::clone(&join.schema);
         let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, &self.names)?;
@@ -195,6 +205,23 @@ impl Walk {
         let joined = LogicalPlanBuilder::from(rows.scan()).join_on(pushed.plan, join.join_type, conditions)?.build()?;
         let plan = select(joined, &schema)?;
         rows.finish(plan)
+    }
+
+    /// A LATERAL join with the nearest row in time; `None` for any other.
+    fn as_of_join(&self, join: &Join) -> Result<Option<LogicalPlan>> {
+        let is_true = |term: &Expr| matches!(term, Expr::Literal(ScalarValue::Boolean(Some(true)), _));
+        let equal = join.on.iter().map(|(left, right)| left.clone().eq(right.clone()));
+        let terms: Vec<Expr> = equal.chain(join.filter.clone()).filter(|term| !is_true(term)).collect();
+        let fits = join.join_type == JoinType::Inner || join.join_type == JoinType::Left && terms.is_empty();
+        if !self.has_as_of_joins || !fits {
+            return Ok(None);
+        }
+        let Some((joined, values)) = join_nearest(&join.left, &join.right, join.join_type, &self.names)? else {
+            return Ok(None);
+        };
+        let columns = join.left.schema().columns().into_iter().map(Expr::Column).chain(values).collect();
+        let columns = named(columns, &join.schema).collect::<Vec<_>>();
+        filtered(LogicalPlanBuilder::from(joined).project(columns)?.build()?, terms).map(Some)
     }
 
     /// Conditions of an inner join can be checked after it. Conditions of an outer join decide which rows have
@@ -318,15 +345,6 @@ fn filtered(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
         Some(predicate) => Ok(LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(plan))?)),
         None => Ok(plan),
     }
-}
-
-/// Adds columns to the plan's output.
-fn beside_columns(plan: LogicalPlan, more: Vec<Expr>) -> Result<LogicalPlan> {
-    if more.is_empty() {
-        return Ok(plan);
-    }
-    let columns = plan.schema().iter().map(|field| Expr::Column(Column::from(field))).chain(more).collect::<Vec<_>>();
-    LogicalPlanBuilder::from(plan).project(columns)?.build()
 }
 
 /// Reduces the plan's output to the columns of `schema`.

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
+use super::decorrelate::filter_outer_rows;
 use crate::expansion::grows_below;
 
 #[derive(Debug, Default)]
@@ -28,6 +29,9 @@ impl OptimizerRule for FilterPushDown {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if let Some(filtered) = filter_outer_rows(&plan)? {
+            return Ok(filtered);
+        }
         let Some((conditions, input)) = conditions_of(&plan) else { return self.0.rewrite(plan, config) };
         let is_aggregate = matches!(input.as_ref(), LogicalPlan::Aggregate(_));
         let may_move =

@@ -9,6 +9,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
+use datafusion::physical_optimizer::join_selection::JoinSelection;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
@@ -16,6 +17,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 
+use super::bare_columns::BareColumns;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::computes_earlier;
@@ -24,7 +26,7 @@ use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
-type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
+pub type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let ours: [Rule; 3] =
@@ -32,13 +34,19 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let mut rules = Vec::new();
     for rule in Optimizer::new().rules {
         rules.extend(guard_of(rule.name()));
+        let pushes_filters = rule.name() == FilterPushDown::default().name();
         rules.push(ours.iter().find(|own| own.name() == rule.name()).map_or(rule, Arc::clone));
+        rules.extend(pushes_filters.then(|| Arc::new(BareColumns) as Rule));
     }
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as Rule).collect()
 }
 
-pub(crate) fn physical_rules() -> Vec<PhysicalRule> {
-    PhysicalOptimizer::new().rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
+pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    let selection = JoinSelection::new();
+    let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
+    rules[place] = joins;
+    rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
 }
 
 /// DataFusion's rule, except for sorts whose keys it would expand without bounds in search of a join.

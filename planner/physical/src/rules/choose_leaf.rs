@@ -8,6 +8,7 @@ use datafusion::common::Result;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
+use meridian_fragment::states_first;
 use meridian_fragment::{BucketAggregateExec, FirstRowsExec, MetadataAggregateExec, SeriesOrder, check_allowed};
 use meridian_proto::catalog::Table;
 
@@ -27,8 +28,7 @@ pub(super) fn choose_leaf(
     let order = order_of(scan.table());
     if let Some(aggregate) = aggregate
         && let Some(partial) = partial_of(aggregate, scan)?
-        && let Some(fragment) = meridian_fragment::choose_leaf(&partial, &order)?
-        && (fragment.is::<MetadataAggregateExec>() || fragment.is::<BucketAggregateExec>())
+        && let Some(fragment) = with_states(&partial, &order)?
         && check_allowed(&fragment).is_ok()
     {
         // These leaves return partial states, so a final aggregate is added above.
@@ -45,10 +45,16 @@ pub(super) fn choose_leaf(
     }
     let options = ReplaceChildrenOptions::new(mode);
     let fragment = Arc::clone(plan).replace_children(vec![Arc::clone(scan.fragment())], options)?;
-    match meridian_fragment::choose_leaf(&fragment, &order)? {
+    match states_first(&fragment, &order)?.or(meridian_fragment::choose_leaf(&fragment, &order)?) {
         Some(fragment) if check_allowed(&fragment).is_ok() => Ok(Some(Arc::new(scan.with_fragment(fragment)?))),
         _ => Ok(None),
     }
+}
+
+/// The fragment of a partial aggregate whose leaf returns states of its own.
+fn with_states(partial: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let has_states = |of: &Arc<dyn ExecutionPlan>| of.is::<MetadataAggregateExec>() || of.is::<BucketAggregateExec>();
+    Ok(states_first(partial, order)?.or(meridian_fragment::choose_leaf(partial, order)?.filter(has_states)))
 }
 
 /// The partial aggregate over the scan's fragment, for an aggregate that would run in one step.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
@@ -30,7 +31,7 @@ use super::rows::{RowMaker, columns_at, positions, why_generated};
 use super::table_writer::TableWriter;
 use super::values::calls_code;
 use crate::dispatch::Described;
-use crate::query::learn_of;
+use crate::query::{learn_of, types_of};
 use crate::routines::Write;
 use crate::session::Session;
 use crate::stream::check;
@@ -157,12 +158,33 @@ impl Session {
             (planning.optimize(planned)?, RowMaker::new(Arc::clone(&writer.table), given, &planning)?)
         };
         let plan = self.physical(&plan, &writer.cancel).await?;
+        let plan = self.watched.note(plan)?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let mut rows = self.start_plan(plan, None, &writer.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             self.send(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
         }
         Ok(())
+    }
+
+    /// Checks an INSERT for EXPLAIN. Returns the plan of its query, if it has one.
+    pub(crate) async fn plan_of_insert(
+        &self,
+        catalog: &StatementCatalog,
+        insert: &Insert,
+        defaults: &[bool],
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>, SqlError> {
+        let table = catalog.target(&insert.table)?;
+        catalog.check_table(&table, privileges(insert))?;
+        self.describe_insert(catalog, insert, defaults, &types_of(parameters))?;
+        let InsertSource::Query(query) = &insert.source else { return Ok(None) };
+        let plan = {
+            let planning = self.planning(catalog).with_parameters(parameters);
+            planning.optimize(plan_of_query(&planning, &table, insert, query, defaults)?.0)?
+        };
+        self.physical(&plan, cancel).await.map(Some)
     }
 
     /// Describes an INSERT. A parameter that is a column's whole value has the column's type.

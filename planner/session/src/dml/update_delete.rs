@@ -9,6 +9,7 @@ mod pushed;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch};
@@ -26,7 +27,6 @@ use meridian_planner_base::outcome::{Outcome, RowStream};
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::plan::{Assignment, Planned, Planning};
-use meridian_planner_physical::explain::{ChangePlan, Measured};
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
@@ -52,6 +52,7 @@ use super::table_writer::commit_own;
 use crate::ddl::constraints::referring;
 use crate::dispatch::Described;
 use crate::query::columns::field_of;
+use crate::query::explain::ChangePlan;
 use crate::query::learn_of;
 use crate::routines::Write;
 use crate::session::Session;
@@ -71,11 +72,11 @@ struct Asked<'a> {
     cancel: &'a CancellationToken,
 }
 
-struct Ran {
+pub(crate) struct Ran {
     outcome: Outcome,
-    row_count: u64,
-    plan: ChangePlan,
-    measured: Measured,
+    pub row_count: u64,
+    pub plan: ChangePlan,
+    pub planning: Duration,
 }
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
@@ -127,7 +128,7 @@ impl Session {
         Ok(self.run_change(change, parameters, cancel).await?.outcome)
     }
 
-    async fn run_change(
+    pub(crate) async fn run_change(
         &mut self,
         change: &Change,
         parameters: &[ScalarValue],
@@ -152,7 +153,7 @@ impl Session {
             Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
         };
         let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
-        Ok(Ran { outcome, row_count, plan, measured: Measured { planning, execution: started.elapsed() - planning } })
+        Ok(Ran { outcome, row_count, plan, planning })
     }
 
     /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
@@ -260,7 +261,8 @@ impl Session {
     }
 
     async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
-        let rows = self.start_plan(Arc::clone(&found.query), Some(asked.table.id), asked.cancel).await?;
+        let query = self.watched.note(Arc::clone(&found.query))?;
+        let rows = self.start_plan(query, Some(asked.table.id), asked.cancel).await?;
         Ok(self.search_in(asked, found, rows))
     }
 

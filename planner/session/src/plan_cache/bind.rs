@@ -26,35 +26,46 @@ use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMerge
 use datafusion::physical_plan::union::{InterleaveExec, UnionExec};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{FirstRowsExec, TreeWalk, is_known_scalar};
+use meridian_fragment::{FirstRowsExec, SeriesJoinExec, TreeWalk, is_known_scalar};
 use meridian_planner_logical::functions::is_lasting;
 use meridian_planner_logical::functions::plan_parameter::number_of;
 use meridian_planner_physical::aggregates::rebuilt;
+use meridian_planner_physical::joins::has_joins;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::after_push_down;
 use meridian_planner_physical::rules::push_down::absorbed;
+use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 
 use super::bound_expressions::{bound, has_plan_parameter};
 use super::generic_scan::{Bindings, GenericScanExec};
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
+/// Operators of a plan with joins stay at the gateway, until its stages have run.
 pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    bound_plan(plan, bindings)?.map(after_push_down).transpose()
+    if has_joins(plan) {
+        return bound_plan(plan, bindings, false);
+    }
+    bound_plan(plan, bindings, true)?.map(|plan| after_push_down(place_as_of_joins(plan)?)).transpose()
 }
 
-fn bound_plan(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+fn bound_plan(
+    plan: &Arc<dyn ExecutionPlan>,
+    bindings: &Bindings,
+    pushes: bool,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<GenericScanExec>() {
         return scan.bind(bindings);
     }
     let mut children = Vec::with_capacity(plan.children().len());
     for child in plan.children() {
-        match bound_plan(child, bindings)? {
+        match bound_plan(child, bindings, pushes)? {
             Some(child) => children.push(child),
             None => return Ok(None),
         }
     }
     let plan = with_values(plan, &bindings.values)?;
     if let [child] = children.as_slice()
+        && pushes
         && let Some(scan) = child.downcast_ref::<RemoteScanExec>()
         && let Some(absorbed) = absorbed(&plan, scan, ChildrenPropertiesMode::Keep)?
     {
@@ -157,6 +168,7 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
     let joins = plan.is::<HashJoinExec>()
         || plan.is::<NestedLoopJoinExec>()
         || plan.is::<SortMergeJoinExec>()
+        || plan.is::<SeriesJoinExec>()
         || plan.is::<CrossJoinExec>();
     is_row_by_row || moves || gathers || joins || plan.is::<PlaceholderRowExec>() || plan.is::<EmptyExec>()
 }

@@ -22,6 +22,8 @@ use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_logical::relations::{Facts, Relations};
+use meridian_planner_physical::estimate::Estimate;
+use meridian_planner_physical::joins::OrderJoins;
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
@@ -168,7 +170,9 @@ impl GenericTable {
         let table = Arc::clone(&self.table);
         let scan = GenericScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
         let partitions = scan.partitions_for(&bindings)?;
-        Ok(Arc::new(scan.with_partitions(partitions)))
+        let estimate = bindings.reader.surveyor.statistics.estimate(&self.table, &scan.bound_predicates(&bindings)?);
+        let estimate = Some(Estimate::of_scan(&estimate, scan.leaf.projection()));
+        Ok(Arc::new(GenericScanExec { estimate, ..scan.with_partitions(partitions) }))
     }
 }
 
@@ -181,8 +185,13 @@ pub(crate) struct GenericScanExec {
     predicates: Vec<Arc<dyn PhysicalExpr>>,
     /// Number of rows that suffice from each partition.
     fetch: Option<usize>,
+    /// Rows of the statement for which the plan was made.
+    estimate: Option<Estimate>,
     properties: Arc<PlanProperties>,
 }
+
+/// The rule that orders joins, also those of cached plans.
+pub(crate) const ORDER_JOINS: OrderJoins = OrderJoins(|plan| plan.downcast_ref::<GenericScanExec>()?.estimate.clone());
 
 impl GenericScanExec {
     fn new(
@@ -192,7 +201,7 @@ impl GenericScanExec {
         fetch: Option<usize>,
     ) -> Self {
         let properties = Arc::clone(leaf.properties());
-        Self { table, leaf: Arc::new(leaf), predicates, fetch, properties }
+        Self { table, leaf: Arc::new(leaf), predicates, fetch, estimate: None, properties }
     }
 
     fn with_partitions(self, partitions: usize) -> Self {
@@ -229,7 +238,7 @@ impl GenericScanExec {
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);
         }
-        bindings.reader.scan(&self.table, leaf, targets, self.fetch).map(Some)
+        bindings.reader.scan(&self.table, leaf, targets, predicates, self.fetch).map(Some)
     }
 }
 

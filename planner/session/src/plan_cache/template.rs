@@ -22,6 +22,7 @@ use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, 
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
+use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -88,6 +89,10 @@ pub(crate) struct Template {
     logical: LogicalPlan,
     /// Physical plans, the most recently used one first.
     variants: Mutex<Vec<Arc<dyn ExecutionPlan>>>,
+    /// The tables whose statistics order the joins.
+    joined: Vec<Arc<Table>>,
+    /// Their rows when the variants were made.
+    rows: Mutex<Vec<Option<f64>>>,
     size_bytes: usize,
 }
 
@@ -112,6 +117,11 @@ impl Template {
         self.tables.hold(catalog)
     }
 
+    /// Whether none of its tables was dropped, after which the template can never be valid again.
+    pub(crate) fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
+        self.tables.0.iter().all(|(_, table)| catalog.view.table(table.id).is_some())
+    }
+
     pub(crate) fn columns(&self) -> &[OutputColumn] {
         &self.columns
     }
@@ -123,6 +133,10 @@ impl Template {
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
         let bindings = Bindings { values, reader: asked.catalog.reader() };
+        if !self.joined.is_empty() {
+            asked.catalog.surveyor.refresh(&self.joined).await;
+            self.drop_outdated(&bindings.reader.surveyor.statistics);
+        }
         for (index, variant) in self.variants().into_iter().enumerate() {
             if let Some(plan) = bind(&variant, &bindings)? {
                 if index > 0 {
@@ -136,6 +150,16 @@ impl Template {
         let plan = bind(&variant, &bindings)?.ok_or_else(|| not_kept("partitions that change"))?;
         self.put_first(variant);
         Ok(plan)
+    }
+
+    /// Drops the physical plans if the statistics of a table were taken at another size since.
+    fn drop_outdated(&self, statistics: &StatisticsCache) {
+        let rows: Vec<_> = self.joined.iter().map(|table| statistics.of(table).map(|known| known.rows)).collect();
+        let mut known = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known != rows {
+            *known = rows;
+            self.variants.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        }
     }
 
     fn variants(&self) -> Vec<Arc<dyn ExecutionPlan>> {
@@ -220,8 +244,13 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
+    let tables = Tables(catalog.into_found());
+    let joined =
+        if has_join(&logical)? { tables.0.iter().map(|(_, table)| Arc::clone(table)).collect() } else { Vec::new() };
     let template = Template {
-        tables: Tables(catalog.into_found()),
+        tables,
+        joined,
+        rows: Mutex::default(),
         columns,
         plan_parameters: generic_plan.plan_parameters,
         logical,
@@ -229,6 +258,10 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
         size_bytes,
     };
     Ok(Attempt::Made(Box::new((shape, template))))
+}
+
+pub(crate) fn has_join(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))
 }
 
 fn not_kept(why: &str) -> SqlError {

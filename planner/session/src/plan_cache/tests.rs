@@ -8,10 +8,12 @@ use meridian_client::cluster::CatalogView;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::environment;
+use meridian_planner_physical::joins::{Options, has_joins, prepare};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
 use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::tests::{Answer, Bench};
@@ -49,7 +51,7 @@ fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<
             if let Some(shape) = shape {
                 plans.keep(&asked, shape, &template);
             }
-            (way, Some(bench.run(template.columns().to_vec(), plan)))
+            (way, Some(bench.run(template.columns().to_vec(), staged(bench, plan))))
         }
         Err(error) => {
             println!("not filled: {sql}: {}", error.message);
@@ -69,10 +71,12 @@ pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, Sql
     let (other_shape, template) = made.unwrap_or_else(|error| panic!("{other}: {error:?}"));
     assert_eq!(other_shape, shape, "{sql}");
     let Ok(plan) = block_on(template.plan(&asked)) else { return };
-    if let Ok(new) = bench.plan_with(sql, &[]) {
+    if let Ok(new) = bench.plan_with(sql, &[])
+        && !has_joins(&plan)
+    {
         assert_eq!(scans_of(&plan), scans_of(&new.1), "{sql}");
     }
-    let kept = bench.run(template.columns().to_vec(), plan);
+    let kept = bench.run(template.columns().to_vec(), staged(bench, plan));
     assert_eq!(in_order(sql, kept), in_order(sql, expected.clone()), "{sql} by the plan of {other}");
 }
 
@@ -82,11 +86,17 @@ pub(crate) fn rows_by_kept_plan(bench: &Bench, sql: &str, parameters: &[ScalarVa
     let asked = asked(bench, &fingerprint, parameters);
     let (_, template) = Template::make(&asked).unwrap();
     let plan = block_on(template.plan(&asked)).unwrap();
-    bench.run(template.columns().to_vec(), plan).unwrap()
+    bench.run(template.columns().to_vec(), staged(bench, plan)).unwrap()
+}
+
+/// The joins of a kept plan run in stages, whereas the bench runs those of a new plan at the gateway.
+fn staged(bench: &Bench, plan: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    let options = Options { leaves: bench.catalog.leaves, pushes_joins: true, cancel: CancellationToken::new() };
+    if has_joins(&plan) { prepare(plan, options).unwrap() } else { plan }
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
 /// Replaces the constants that are plan parameters by others.
@@ -568,7 +578,7 @@ fn statements_with_one_kept_plan_run_side_by_side() {
         let plans =
             cuts.each_ref().map(|fingerprint| block_on(template.plan(&asked(&bench, fingerprint, &[]))).unwrap());
         let answers = std::thread::scope(|scope| {
-            let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), plan));
+            let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), staged(&bench, plan)));
             plans.map(run).map(|thread| thread.join().unwrap())
         });
         for (text, answer) in texts.iter().zip(answers) {
@@ -628,7 +638,7 @@ fn parameters_of_other_types_have_other_plans() {
                     }
                 };
                 let Ok(plan) = block_on(template.plan(&asked)) else { continue };
-                assert_eq!(bench.run(template.columns().to_vec(), plan), expected, "{sql} {value:?}");
+                assert_eq!(bench.run(template.columns().to_vec(), staged(&bench, plan)), expected, "{sql} {value:?}");
             }
         }
     }

@@ -95,10 +95,8 @@ impl Session {
 
     fn runs_by_node(&self, statement: &Statement) -> bool {
         match statement {
-            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
-                self.runs_by_node(statement)
-            }
-            Statement::Query(_) | Statement::Explain { .. } => true,
+            Statement::Explain { statement, .. } => self.runs_by_node(statement),
+            Statement::Query(_) => true,
             Statement::Change(change) => {
                 self.current_catalog().resolve(&change.target.name).is_some_and(|table| table.hypertable().is_some())
             }

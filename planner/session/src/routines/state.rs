@@ -26,6 +26,7 @@ use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
+use crate::query::explain::Watched;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::transaction::open::{Extent, OpenTransaction};
@@ -130,6 +131,7 @@ pub(super) struct Suspended {
     named: NamedTables,
     results: Vec<(String, Arc<dyn TableProvider>)>,
     pinned: Option<StatementSnapshot>,
+    watched: Watched,
 }
 
 impl SessionHost {
@@ -259,7 +261,8 @@ impl Session {
         self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
         let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
         let (running, results) = (std::mem::take(&mut self.code.running), std::mem::take(&mut self.results));
-        Ok(Suspended { level, running, named: self.named.clone(), results, pinned })
+        let watched = std::mem::take(&mut self.watched);
+        Ok(Suspended { level, running, named: self.named.clone(), results, pinned, watched })
     }
 
     pub(super) async fn resume<T>(
@@ -271,7 +274,8 @@ impl Session {
             result = Box::pin(self.end_run(false)).await.and(result);
         }
         self.transaction.iter_mut().for_each(OpenTransaction::settle);
-        let Suspended { level, running, named, results, pinned } = suspended;
+        let Suspended { level, running, named, results, pinned, watched } = suspended;
+        self.watched = watched;
         (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
         self.code.publish();
         if let Some(open) = self.transaction.as_mut().filter(|_| pinned.is_some()) {

@@ -2,7 +2,6 @@
 //! queries. Similar aggregates must not be replaced.
 
 use datafusion::physical_plan::displayable;
-use meridian_planner_physical::explain::explain_text;
 
 use super::*;
 
@@ -124,12 +123,11 @@ fn what_takes_more_than_a_row_stays_an_aggregate() {
 #[test]
 fn explain_names_first_rows_on_both_sides() {
     let bench = Bench::new();
-    let (_, plan) = bench.plan(BY_FIRST_ROWS[0]).unwrap();
-    let lines = explain_text(plan.as_ref(), &bench.catalog.view, false, None).join("\n");
+    let lines = bench.explain(BY_FIRST_ROWS[0]).text().join("\n");
     for part in [
-        "First Rows\n  Key: host@1\n",
-        "First by: time@0 DESC",
-        "  Sort Key: host@1 ASC NULLS LAST",
+        "First Rows\n  Key: host\n",
+        "First by: time DESC",
+        "  Sort Key: host\n",
         "Pushed: first rows, series ends",
         "->  Partial First Rows",
         "Last Point Scan on metrics",

@@ -2,7 +2,6 @@
 
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
-use meridian_planner_physical::explain::{explain_json, explain_text};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 
 use super::*;
@@ -113,14 +112,13 @@ fn filters_prune_chunks_and_shards() {
 }
 
 fn explain(bench: &Bench, sql: &str) -> Vec<String> {
-    let (_, plan) = bench.plan(sql).unwrap();
-    explain_text(plan.as_ref(), &bench.catalog.view, false, None)
+    bench.explain(sql).text()
 }
 
 #[test]
 fn explain_draws_one_tree_with_the_data_nodes() {
     let bench = Bench::new();
-    let sql = "SELECT host, avg(v) FROM metrics WHERE v > 5 GROUP BY host ORDER BY 2 DESC LIMIT 3";
+    let sql = "SELECT host, avg(v) FROM metrics WHERE v > 5 GROUP BY host ORDER BY 2 DESC";
     let lines = explain(&bench, sql).join("\n");
     for part in [
         "Finalize HashAggregate",
@@ -132,14 +130,12 @@ fn explain_draws_one_tree_with_the_data_nodes() {
     ] {
         assert!(lines.contains(part), "{part} in\n{lines}");
     }
-    let (_, plan) = bench.plan(sql).unwrap();
-    let json: serde_json::Value =
-        serde_json::from_str(&explain_json(plan.as_ref(), &bench.catalog.view, false, None)).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&bench.explain(sql).json()).unwrap();
     assert!(json[0]["Plan"]["Node Type"].is_string());
 }
 
 #[test]
-fn joins_with_reference_tables_run_at_the_gateway() {
+fn joins_with_reference_tables_give_their_rows() {
     let bench = Bench::new();
     let sql = "SELECT rack, count(*), max(v) FROM metrics JOIN hosts USING (host) GROUP BY rack ORDER BY rack";
     assert_eq!(bench.texts(sql), ["0|288|77", "1|288|76"]);

@@ -2,7 +2,6 @@
 //! also check which plans use them, and that no order is promised that segments do not have.
 
 use datafusion::physical_plan::displayable;
-use meridian_planner_physical::explain::explain_text;
 
 use super::*;
 
@@ -65,7 +64,7 @@ fn nothing_is_sorted_that_comes_sorted() {
     for sql in [
         "SELECT * FROM metrics ORDER BY host, time",
         "SELECT time, v FROM metrics WHERE host = 'host_1' ORDER BY time DESC LIMIT 10",
-        "SELECT host, median(v) FROM metrics GROUP BY host ORDER BY host",
+        "SELECT host, stddev(v) FROM metrics GROUP BY host ORDER BY host",
         "SELECT host, stddev(v) FROM metrics GROUP BY host ORDER BY host LIMIT 2",
         "SELECT host, time, lag(v) OVER (PARTITION BY host ORDER BY time) FROM metrics ORDER BY host, time",
     ] {
@@ -112,14 +111,11 @@ fn a_limit_ends_each_shard() {
 #[test]
 fn explain_shows_the_order_and_groups_that_come_one_by_one() {
     let bench = Bench::new();
-    let explained = |sql: &str| {
-        let (_, plan) = bench.plan(sql).unwrap();
-        explain_text(plan.as_ref(), &bench.catalog.view, false, None).join("\n")
-    };
+    let explained = |sql: &str| bench.explain(sql).text().join("\n");
     let rows = explained("SELECT v FROM metrics WHERE host = 'host_1' ORDER BY time DESC LIMIT 10");
     assert!(rows.contains("Merge Scan on metrics") && rows.contains("Merge Order: time DESC NULLS FIRST"), "{rows}");
     assert!(rows.contains("Limit") && !rows.contains("Sort\n"), "{rows}");
-    let groups = explained("SELECT host, median(v) FROM metrics GROUP BY host");
+    let groups = explained("SELECT host, stddev(v) FROM metrics GROUP BY host");
     for line in
         ["Finalize GroupAggregate", "Merge Append", "Partial GroupAggregate", "Merge Order: host ASC NULLS LAST"]
     {

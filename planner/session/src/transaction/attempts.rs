@@ -64,6 +64,11 @@ impl Session {
     fn retry_policy(&self, statement: &Statement) -> RetryPolicy {
         match statement {
             Statement::Insert(_) if self.acts_on_commit() => RetryPolicy::InTransaction,
+            Statement::Explain { options, statement }
+                if options.analyze && !matches!(**statement, Statement::Query(_)) =>
+            {
+                self.retry_policy(statement)
+            }
             Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
                 RetryPolicy::Repeated
             }
@@ -109,6 +114,7 @@ impl Session {
             | Statement::Fetch { .. }
             | Statement::ImportSnapshot { .. }
             | Statement::Nothing { .. }
+            | Statement::AlterWrapper
             | Statement::Prepare { .. }
             | Statement::Refused(_)
             | Statement::Release { .. }

@@ -23,6 +23,10 @@ impl Session {
         statement: &Statement,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        let statement = match statement {
+            Statement::Explain { options, statement } if options.analyze => statement,
+            statement => statement,
+        };
         let target = match statement {
             Statement::Insert(insert) => Some(&insert.table),
             Statement::CopyFrom(copy) => Some(&copy.table),

@@ -1,9 +1,10 @@
-//! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments and keep their statistics by
-//! themselves, so these statements only check the names of their tables.
+//! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so these statements have
+//! no options.
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 
+use crate::name::Name;
 use crate::statement::Statement;
 use crate::tokens::{Cursor, slice};
 
@@ -50,11 +51,11 @@ pub(crate) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Reads a table with its columns, and returns a query that names them.
-fn query_of_table(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn query_of_table(cursor: &mut Cursor) -> Result<(Name, String), SqlError> {
     let before = cursor.rest();
-    cursor.qualified()?;
+    let (schema, name) = cursor.qualified()?;
     let table = slice(cursor.text, &before[0], &before[before.len() - cursor.rest().len() - 1]);
     let columns = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let columns = columns.first().zip(columns.last()).map_or("1", |(first, last)| slice(cursor.text, first, last));
-    Ok(format!("SELECT {columns} FROM {table}"))
+    Ok((Name { schema, name }, format!("SELECT {columns} FROM {table}")))
 }

@@ -13,7 +13,7 @@ use super::trial::Trial;
 use crate::common::{Cluster, Node, Postgres, Sql, error_of};
 
 /// Every join is also answered by a session with this setting.
-const WITHOUT_PUSHDOWN: &str = "SET meridian.enable_leaves = off";
+const WITHOUT_PUSHDOWN: &str = "SET meridian.enable_join_pushdown = off";
 /// PostgreSQL gives up on a query after this time: it tells nothing.
 const PATIENCE: &str = "5s";
 /// Much more, since the machine may be busy.

@@ -273,7 +273,7 @@ pub(super) fn of_column(column: usize, wanted: i64) -> SeriesPredicate {
         let values = columns[0].as_primitive::<Int64Type>();
         Some(values.iter().map(|known| known == Some(wanted)).collect::<Vec<_>>().into())
     };
-    SeriesPredicate { columns: vec![column], test: Box::new(test) }
+    SeriesPredicate::new(vec![column], Box::new(test))
 }
 
 async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
@@ -289,11 +289,12 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     let rows = filtered(read(shard, look, &look.bounds, Want::default()).await.0);
     assert_eq!(rows, expected, "seed {seed}: {look:?}");
     if let Some(rack) = look.rack {
-        // The series directory can answer the first predicate, but not the second one.
-        let predicates = Rc::new(vec![of_column(RACK, rack), of_column(VALUE, -1)]);
+        // The series directory answers the first predicate, and the rows the second one.
+        let value = expected.iter().find_map(|row| row.3.filter(|_| row.2 == Some(rack))).unwrap_or(-1);
+        let predicates = Rc::new(vec![of_column(RACK, rack), of_column(VALUE, value)]);
         let rows = filtered(read(shard, look, &look.bounds, Want::Rows(predicates)).await.0);
         let of_rack = |rows: &BTreeSet<Row>| -> BTreeSet<Row> {
-            rows.iter().filter(|row| row.2 == Some(rack)).cloned().collect()
+            rows.iter().filter(|row| (row.2, row.3) == (Some(rack), Some(value))).cloned().collect()
         };
         assert_eq!(of_rack(&rows), of_rack(&expected), "seed {seed}: {look:?}");
     }
@@ -697,7 +698,7 @@ fn series_that_a_predicate_leaves_out_are_not_read() {
             let hosts = columns[0].as_string::<i32>();
             Some(hosts.iter().map(|host| matches!(host, Some("host_0" | "host_2"))).collect::<Vec<_>>().into())
         };
-        let predicates = Rc::new(vec![SeriesPredicate { columns: vec![HOST], test: Box::new(test) }]);
+        let predicates = Rc::new(vec![SeriesPredicate::new(vec![HOST], Box::new(test))]);
         let scan = Scan { columns: vec![HOST, VALUE], ..scan_at(99) };
         let mut stream = shard.scan_for(scan, Want::Rows(predicates)).unwrap();
         let mut hosts = BTreeSet::new();

@@ -10,6 +10,7 @@ use datafusion::logical_expr::{
 };
 use meridian_fragment::TreeWalk;
 
+use super::nearest::join_nearest;
 use super::outer_rows::OuterRows;
 use super::plain::is_left_to_datafusion;
 use super::push::Domain;
@@ -19,11 +20,12 @@ pub(super) struct Results<'a> {
     rows: &'a OuterRows<'a>,
     /// The outer rows, joined to the results so far.
     joined: LogicalPlan,
+    has_as_of_joins: bool,
 }
 
 impl<'a> Results<'a> {
-    pub(super) fn new(rows: &'a OuterRows<'a>) -> Self {
-        Self { rows, joined: rows.scan() }
+    pub(super) fn new(rows: &'a OuterRows<'a>, has_as_of_joins: bool) -> Self {
+        Self { rows, joined: rows.scan(), has_as_of_joins }
     }
 
     pub(super) fn finish(self) -> LogicalPlan {
@@ -74,6 +76,15 @@ impl<'a> Results<'a> {
     }
 
     fn first_value(&mut self, subquery: &LogicalPlan) -> Result<Expr> {
+        if self.has_as_of_joins
+            && let Some((joined, values)) = join_nearest(&self.joined, subquery, JoinType::Left, self.rows.names)?
+            && let Some(value) = values.into_iter().next()
+        {
+            let name = self.rows.names.next("value");
+            let columns = self.joined.schema().columns().into_iter().map(Expr::Column).chain([value.alias(&name)]);
+            self.joined = LogicalPlanBuilder::from(joined).project(columns)?.build()?;
+            return Ok(Expr::Column(Column::new_unqualified(name)));
+        }
         let values = self.join(subquery)?;
         Ok(values.into_iter().next().map_or_else(|| lit(ScalarValue::Null), Expr::Column))
     }

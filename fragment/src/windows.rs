@@ -1,22 +1,23 @@
 //! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
 //!
 //! A window that needs whole partitions holds one of them at a time. A window with a moving frame is DataFusion's, and
-//! reserves what the allocator has charged to it.
+//! reserves what the allocator has charged to it. On a shard, functions without a frame also take whole partitions
+//! while these are short, since DataFusion computes a stream value by value.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, ready};
 
 use arrow::array::{Array, ArrayData, ArrayRef, RecordBatch};
 use arrow::compute::{concat, concat_batches};
 use arrow::datatypes::{DataType, SchemaRef};
-use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::utils::evaluate_partition_ranges;
+use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
-use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
+use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -27,8 +28,10 @@ use datafusion::physical_plan::{
 };
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use meridian_fragment::{Account, charged, operator_methods};
 use meridian_proto::rows::batch_bytes;
+
+use crate::account::{Account, charged};
+use crate::operator_methods;
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
 const UNRESERVED_BYTES: usize = 4 << 20;
@@ -36,13 +39,26 @@ const UNRESERVED_BYTES: usize = 4 << 20;
 /// Rows whose results a growing aggregate computes between two reservations. Each result may hold the whole partition.
 const GROWING_ROWS: usize = 32;
 
-/// The same operator, with its memory counted if it is a window.
-pub(crate) fn counted(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
-    let is_window = operator.is::<WindowAggExec>() || operator.is::<BoundedWindowAggExec>();
-    if is_window { CountedExec::of(operator, Part::Window) } else { operator }
+/// Rows for which a shard computes moving frames in one step. Each takes about a quarter of a microsecond.
+const FRAME_ROWS: usize = 1024;
+
+#[must_use]
+pub fn is_window(operator: &dyn ExecutionPlan) -> bool {
+    operator.is::<WindowAggExec>() || operator.is::<BoundedWindowAggExec>()
 }
 
-/// Takes the place of an operator, under its name.
+/// The same operator, with its memory counted if it is a window.
+#[must_use]
+pub fn counted(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    if is_window(operator.as_ref()) { CountedExec::of(operator, Part::Window) } else { operator }
+}
+
+/// [`counted`] for an operator of a fragment, whose input is sorted by the partitions.
+pub(crate) fn by_series(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    if is_window(operator.as_ref()) { CountedExec::of(operator, Part::Series) } else { operator }
+}
+
+/// Takes the place of an operator, under its name and its type.
 #[derive(Debug)]
 struct CountedExec {
     operator: Arc<dyn ExecutionPlan>,
@@ -53,8 +69,20 @@ struct CountedExec {
 #[derive(Clone, Debug)]
 enum Part {
     Window,
+    /// A window of a fragment.
+    Series,
+    /// The input of a window, of which the first partitions were taken already.
+    Rest(Arc<Rest>),
     /// The input of a window with a moving frame, which works under the statement's account, and its longest batch.
     Input(Option<Account>, usize),
+}
+
+struct Rest(Mutex<Option<BoxStream<'static, Result<RecordBatch>>>>);
+
+impl fmt::Debug for Rest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Rest")
+    }
 }
 
 impl CountedExec {
@@ -68,23 +96,29 @@ impl CountedExec {
             let rows = stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task)));
             return Ok(rows.map_ok(move |batch| pieces(batch, rows_max)).try_flatten().boxed());
         }
-        let memory = MemoryConsumer::new("window").register(context.memory_pool());
-        if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
-            let partitions = Partitions {
-                input: window.input().execute(partition, context)?.fuse(),
-                keys: window.partition_by_sort_keys()?,
-                functions: window.window_expr().to_vec(),
-                schema: window.schema(),
-                open: Vec::new(),
-                open_bytes: 0,
-                memory,
-            };
-            let next = |mut rows: Partitions| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) };
-            return Ok(stream::try_unfold(partitions, next).boxed());
+        if let Part::Rest(rest) = &self.part {
+            let rows = rest.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+            return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
         }
-        let functions = self.operator.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
+        let memory = MemoryConsumer::new("window").register(context.memory_pool());
+        let is_of_series = matches!(self.part, Part::Series);
+        let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
+        if let Some(window) = bounded.filter(|window| is_of_series && window.window_expr().iter().all(has_no_frame)) {
+            let input = window.input().execute(partition, Arc::clone(&context))?;
+            let whole = Partitions::new(input, window.partition_by_sort_keys()?, window.window_expr(), self, memory);
+            return Ok(Partitions { streaming: Some((Arc::clone(&self.operator), context)), ..whole }.into_rows());
+        }
+        if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
+            let (input, keys) = (window.input().execute(partition, context)?, window.partition_by_sort_keys()?);
+            return Ok(Partitions::new(input, keys, window.window_expr(), self, memory).into_rows());
+        }
+        let functions = bounded.map(BoundedWindowAggExec::window_expr);
         let grows = functions.into_iter().flatten().any(|function| growing_aggregate(function.as_ref()).is_some());
-        let rows_max = if grows { GROWING_ROWS } else { usize::MAX };
+        let rows_max = match (grows, is_of_series) {
+            (true, _) => GROWING_ROWS,
+            (false, true) => FRAME_ROWS,
+            (false, false) => usize::MAX,
+        };
         let input = |input| Self::of(Arc::clone(input), Part::Input(Account::current(), rows_max));
         let inputs = self.operator.children().into_iter().map(input).collect();
         let window = Arc::clone(&self.operator)
@@ -121,7 +155,7 @@ fn reserve(memory: &MemoryReservation, bytes: usize) -> Result<()> {
 }
 
 /// The aggregate of a window function whose result may be as large as its partition, such as a list of all values.
-fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
+pub(crate) fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
     let (any, frame) = (function.as_any(), function.get_window_frame());
     let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
     let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
@@ -140,15 +174,20 @@ fn growing_result_bytes(function: &dyn WindowExpr, partition: &RecordBatch) -> O
     Some(bytes.saturating_mul(partition.num_rows()))
 }
 
+fn has_no_frame(function: &Arc<dyn WindowExpr>) -> bool {
+    let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() else { return false };
+    standard.get_standard_func_expr().create_evaluator().is_ok_and(|evaluator| !evaluator.uses_window_frame())
+}
+
 /// Cuts a batch into pieces of at most `rows_max` rows.
-fn pieces(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
+pub(crate) fn pieces(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
     let count = batch.num_rows();
     stream::iter((0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start)))))
 }
 
 /// A window over whole partitions. Its input is sorted by their keys.
 struct Partitions {
-    input: stream::Fuse<SendableRecordBatchStream>,
+    input: BoxStream<'static, Result<RecordBatch>>,
     keys: Vec<PhysicalSortExpr>,
     functions: Vec<Arc<dyn WindowExpr>>,
     schema: SchemaRef,
@@ -156,14 +195,68 @@ struct Partitions {
     open: Vec<RecordBatch>,
     open_bytes: usize,
     memory: MemoryReservation,
+    /// DataFusion's operator, if it can take over at a long partition without holding that.
+    streaming: Option<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)>,
+    /// The results of that operator, once it has taken over.
+    streamed: Option<BoxStream<'static, Result<RecordBatch>>>,
 }
 
 impl Partitions {
+    fn new(
+        input: SendableRecordBatchStream,
+        keys: Vec<PhysicalSortExpr>,
+        functions: &[Arc<dyn WindowExpr>],
+        window: &CountedExec,
+        memory: MemoryReservation,
+    ) -> Self {
+        let (input, functions, schema) = (input.fuse().boxed(), functions.to_vec(), window.schema());
+        Self {
+            input,
+            keys,
+            functions,
+            schema,
+            open: Vec::new(),
+            open_bytes: 0,
+            memory,
+            streaming: None,
+            streamed: None,
+        }
+    }
+
+    fn into_rows(self) -> BoxStream<'static, Result<RecordBatch>> {
+        let next = |mut rows: Self| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) };
+        stream::try_unfold(self, next).boxed()
+    }
+
+    /// The results for the open rows and all later ones.
+    fn stream_rest(
+        &mut self,
+        window: Arc<dyn ExecutionPlan>,
+        context: Arc<TaskContext>,
+    ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+        let later = std::mem::replace(&mut self.input, stream::empty().boxed());
+        let rest = stream::iter(std::mem::take(&mut self.open)).map(Ok).chain(later);
+        let rest = rest.map_ok(|batch| pieces(batch, FRAME_ROWS)).try_flatten().boxed();
+        let rest = Part::Rest(Arc::new(Rest(Mutex::new(Some(rest)))));
+        let inputs = window.children().into_iter().map(|input| CountedExec::of(Arc::clone(input), rest.clone()));
+        let inputs = inputs.collect();
+        let window = window.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
+        self.memory.free();
+        Ok(counted(window).execute(0, context)?.boxed())
+    }
+
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        if let Some(results) = &mut self.streamed {
+            return results.try_next().await;
+        }
         reserve(&self.memory, self.open_bytes)?;
         while let Some(batch) = self.input.try_next().await? {
             let Some(start) = self.start_of_last(&batch)? else {
                 self.keep(batch)?;
+                if let Some((window, context)) = self.streaming.take_if(|_| self.open_bytes > UNRESERVED_BYTES / 2) {
+                    let results = self.stream_rest(window, context)?;
+                    return self.streamed.insert(results).try_next().await;
+                }
                 continue;
             };
             self.keep(batch.slice(0, start))?;
@@ -241,6 +334,10 @@ impl ExecutionPlan for CountedExec {
 
     fn name(&self) -> &str {
         self.operator.name()
+    }
+
+    fn downcast_delegate(&self) -> Option<&dyn ExecutionPlan> {
+        Some(self.operator.as_ref())
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {

@@ -1,0 +1,118 @@
+//! A query's join whose left rows travel within the fragment. DataFusion's join does the work; this operator gives it
+//! the one input that operators of fragments have.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, internal_err, plan_err};
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::execution_plan::SchedulingType;
+use datafusion::physical_plan::joins::PartitionMode;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
+use futures::StreamExt;
+
+use crate::broadcast::yield_now;
+use crate::join::{Expression, Join, Plan};
+use crate::operator_methods;
+
+#[derive(Debug)]
+pub struct BroadcastHashJoinExec {
+    side: Broadcast,
+    join: Join,
+    input: Plan,
+    properties: Arc<PlanProperties>,
+}
+
+/// The left input of the join.
+#[derive(Clone, Debug)]
+pub struct Broadcast {
+    pub rows: RecordBatch,
+    /// Most output rows, or tries of the filter, for one right row. Known at the gateway only.
+    pub partners_max: usize,
+    /// The plan that computed the rows. Known at the gateway only.
+    pub plan: Option<Plan>,
+}
+
+impl BroadcastHashJoinExec {
+    /// Refuses a join that must see all right rows before it knows its result.
+    pub fn try_new(side: Broadcast, join: Join, input: Plan) -> Result<Self> {
+        if !join.follows_right() {
+            return plan_err!("a {} join cannot be broadcast", join.kind);
+        }
+        let left = Arc::new(EmptyExec::new(side.rows.schema()));
+        let joined = join.over(left, Arc::clone(&input), PartitionMode::CollectLeft)?;
+        let properties = joined.properties().as_ref().clone().with_scheduling_type(SchedulingType::Cooperative);
+        Ok(Self { side, join, input, properties: Arc::new(properties) })
+    }
+
+    #[must_use]
+    pub fn side(&self) -> &Broadcast {
+        &self.side
+    }
+
+    #[must_use]
+    pub fn join(&self) -> &Join {
+        &self.join
+    }
+
+    #[must_use]
+    pub fn input(&self) -> &Plan {
+        &self.input
+    }
+}
+
+impl DisplayAs for BroadcastHashJoinExec {
+    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: join_type={}", self.name(), self.join.kind)
+    }
+}
+
+impl ExecutionPlan for BroadcastHashJoinExec {
+    operator_methods!(rebuilt);
+
+    fn name(&self) -> &'static str {
+        "BroadcastHashJoin"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        vec![&self.input]
+    }
+
+    fn apply_expressions(
+        &self,
+        visit: &mut dyn FnMut(&Expression) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        for expr in self.join.expressions() {
+            if visit(expr)? == TreeNodeRecursion::Stop {
+                return Ok(TreeNodeRecursion::Stop);
+            }
+        }
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+        let [input] = children.as_slice() else { return internal_err!("a broadcast join has one input") };
+        Ok(Arc::new(Self::try_new(self.side.clone(), self.join.clone(), Arc::clone(input))?))
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let rows = &self.side.rows;
+        let left = MemorySourceConfig::try_new_exec(&[vec![rows.clone()]], rows.schema(), None)?;
+        let joined = self.join.over(left, Arc::clone(&self.input), PartitionMode::CollectLeft)?;
+        // One input batch may give many output batches, and the shard has writes to serve between them.
+        let joined = joined.execute(partition, context)?.then(async |batch| {
+            yield_now().await;
+            batch
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), joined)))
+    }
+}

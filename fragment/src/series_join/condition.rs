@@ -1,0 +1,120 @@
+//! Which inner rows are the partners of an outer row, and what a join of series returns of them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Schema, TimeUnit};
+use datafusion::common::{JoinType, Result, plan_err};
+use datafusion::physical_expr::PhysicalExpr;
+
+type Expression = Arc<dyn PhysicalExpr>;
+
+#[derive(Clone, Debug)]
+pub struct SeriesCondition {
+    /// `Inner`, `Left`, `LeftSemi` or `LeftAnti`, with the outer rows on the left.
+    pub kind: JoinType,
+    /// Expressions of the outer and the inner row that must be equal. NULL equals nothing.
+    pub keys: Vec<(Expression, Expression)>,
+    /// The time of an inner row, which is never NULL; `None` if the whole series are partners.
+    pub time: Option<Expression>,
+    pub from: Option<Edge>,
+    pub to: Option<Edge>,
+    pub partners: Partners,
+    /// A further condition on pairs, over the columns at `filter_columns`.
+    pub filter: Option<Expression>,
+    /// Positions among the outer columns, followed by the inner ones.
+    pub filter_columns: Vec<usize>,
+    /// The columns of the result, numbered like `filter_columns`.
+    pub output: Vec<usize>,
+}
+
+/// An end of the partners' times.
+#[derive(Clone, Debug)]
+pub struct Edge {
+    /// An expression of the outer row.
+    pub time: Expression,
+    pub is_included: bool,
+}
+
+/// The partners among the inner rows between the edges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Partners {
+    All,
+    Earliest,
+    Latest,
+}
+
+/// Whether the values of a type are equal exactly if they sort alike. Floats have two zeros.
+#[must_use]
+pub fn is_series_key(of: &DataType) -> bool {
+    !of.is_floating() && !of.is_nested() && !matches!(of, DataType::Null | DataType::Interval(_))
+}
+
+/// Whether the values of a type are whole numbers of at most 64 bits.
+#[must_use]
+pub fn is_series_time(of: &DataType) -> bool {
+    use DataType::{Date32, Int16, Int32, Int64, Timestamp};
+    matches!(of, Int16 | Int32 | Int64 | Date32 | Timestamp(TimeUnit::Microsecond, _))
+}
+
+impl SeriesCondition {
+    pub(super) fn validate(&self, outer: &Schema, inner: &Schema) -> Result<()> {
+        if !matches!(self.kind, JoinType::Inner | JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti) {
+            return plan_err!("series have no {} join", self.kind);
+        }
+        for (of_outer, of_inner) in &self.keys {
+            let of = of_outer.data_type(outer)?;
+            if of != of_inner.data_type(inner)? || !is_series_key(&of) {
+                return plan_err!("series cannot be joined by {of_outer} = {of_inner}");
+            }
+        }
+        let time = self.time.as_ref().map(|time| time.data_type(inner)).transpose()?;
+        for edge in self.edges() {
+            if time != Some(edge.time.data_type(outer)?) {
+                return plan_err!("{} is no time of the inner rows", edge.time);
+            }
+        }
+        let width = outer.fields().len() + inner.fields().len();
+        let is_valid = time.as_ref().is_none_or(is_series_time)
+            && self.filter_columns.iter().all(|column| *column < width)
+            && (self.partners == Partners::All || time.is_some() && self.filter.is_none());
+        if is_valid { Ok(()) } else { plan_err!("series cannot be joined by {self}") }
+    }
+
+    fn edges(&self) -> impl Iterator<Item = &Edge> {
+        self.from.iter().chain(&self.to)
+    }
+
+    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        let keys = self.keys.iter().flat_map(|(outer, inner)| [outer, inner]);
+        keys.chain(&self.time).chain(self.edges().map(|edge| &edge.time)).chain(&self.filter)
+    }
+
+    /// The one expression that the partners' time equals, if both edges are that.
+    #[must_use]
+    pub fn equal_time(&self) -> Option<&Expression> {
+        let (from, to) = (self.from.as_ref()?, self.to.as_ref()?);
+        (from.is_included && to.is_included && from.time.eq(&to.time)).then_some(&from.time)
+    }
+}
+
+impl fmt::Display for SeriesCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut terms: Vec<_> = self.keys.iter().map(|(outer, inner)| format!("{inner} = {outer}")).collect();
+        let compared = |edge: &Option<Edge>, sign: char| {
+            let (time, edge) = (self.time.as_ref()?, edge.as_ref()?);
+            Some(format!("{time} {sign}{} {}", if edge.is_included { "=" } else { "" }, edge.time))
+        };
+        match self.time.as_ref().zip(self.equal_time()) {
+            Some((time, equal)) => terms.push(format!("{time} = {equal}")),
+            None => terms.extend(compared(&self.from, '>').into_iter().chain(compared(&self.to, '<'))),
+        }
+        write!(f, "join_type={}, on=[{}]", self.kind, terms.join(", "))?;
+        match (self.partners, &self.filter) {
+            (Partners::Earliest, _) => f.write_str(", earliest"),
+            (Partners::Latest, _) => f.write_str(", latest"),
+            (Partners::All, Some(filter)) => write!(f, ", filter={filter}"),
+            (Partners::All, None) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The outer rows of a join of series are read first. If they are few, the inner scan gets their keys and times as a
+//! condition, and skips all other series and row groups.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef};
+use arrow::compute::{concat, sort_to_indices};
+use arrow::datatypes::Schema;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::expressions::{BinaryExpr, Column, in_list, lit};
+use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
+
+use super::condition::SeriesCondition;
+use super::sides::OuterRows;
+use crate::bound::bounds_of;
+use crate::trace::{trace, with_leaf};
+use crate::want::is_exact;
+
+type Plan = Arc<dyn ExecutionPlan>;
+type Expression = Arc<dyn PhysicalExpr>;
+
+/// Gives an inner side a condition over its columns. The side may leave out the rows that fail it.
+pub type Narrow = fn(&Plan, &Expression) -> Result<Plan>;
+
+/// Most keys that a condition lists. Each row group's directory of series is tested against the list.
+const KEYS_MAX: usize = 1024;
+
+/// A condition that all partners of the outer rows satisfy.
+pub(super) fn condition_of(
+    on: &SeriesCondition,
+    outer: &VecDeque<OuterRows>,
+    inner: &Schema,
+) -> Result<Option<Expression>> {
+    let mut terms = Vec::new();
+    for (place, (_, key)) in on.keys.iter().enumerate().filter(|(_, (_, key))| key.is::<Column>()) {
+        let values: Vec<_> = outer.iter().map(|rows| rows.runs.values[place].as_ref()).collect();
+        terms.extend(terms_of_key(key, &concat(&values)?, inner)?);
+    }
+    if let Some(time) = on.time.as_ref().filter(|time| time.is::<Column>()) {
+        let ranges = outer.iter().flat_map(|rows| rows.from.iter().zip(&rows.to)).filter(|(from, to)| from <= to);
+        let (from, to) = ranges.fold((i64::MAX, i64::MIN), |all, (from, to)| (all.0.min(*from), all.1.max(*to)));
+        for (edge, op, value) in [(&on.from, Operator::GtEq, from), (&on.to, Operator::LtEq, to)] {
+            // An edge beyond the range of the type gives no bound.
+            if let (Some(_), Ok(value)) = (edge, ScalarValue::Int64(Some(value)).cast_to(&time.data_type(inner)?)) {
+                terms.push(compared(time, op, value));
+            }
+        }
+    }
+    Ok(conjunction_opt(terms))
+}
+
+fn terms_of_key(key: &Expression, values: &ArrayRef, inner: &Schema) -> Result<Vec<Expression>> {
+    let count = values.len() - values.null_count();
+    if count == 0 || !is_exact(values.data_type()) {
+        return Ok(Vec::new());
+    }
+    // NULLs sort first.
+    let order = sort_to_indices(values, None, None)?;
+    let value = |place: usize| ScalarValue::try_from_array(values, order.value(values.null_count() + place) as usize);
+    let mut terms = vec![compared(key, Operator::GtEq, value(0)?), compared(key, Operator::LtEq, value(count - 1)?)];
+    if (2..=KEYS_MAX).contains(&count) {
+        let listed = (0..count).map(|place| value(place).map(lit)).collect::<Result<_>>()?;
+        terms.push(in_list(Arc::clone(key), listed, &false, inner)?);
+    }
+    Ok(terms)
+}
+
+fn compared(column: &Expression, op: Operator, value: ScalarValue) -> Expression {
+    Arc::new(BinaryExpr::new(Arc::clone(column), op, lit(value)))
+}
+
+/// A part of a fragment with the bounds of `condition` in its leaf, and the same with the condition as a filter. `None`
+/// if the part does more than to select and to sort rows.
+pub fn with_condition(plan: &Plan, condition: &Expression) -> Result<Option<(Plan, Plan)>> {
+    if let Some(trace) = trace(plan) {
+        let positions: Vec<usize> = trace.columns.iter().map(|column| column.unwrap_or(usize::MAX)).collect();
+        let bounds = bounds_of(condition, &positions).into_iter().filter(|bound| trace.leaf.fits(bound)).collect();
+        let bounded = with_leaf(plan, trace.leaf.with_bounds(bounds)?)?;
+        let filtered = Arc::new(FilterExec::try_new(Arc::clone(condition), Arc::clone(&bounded))?);
+        return Ok(Some((bounded, filtered)));
+    }
+    let ([input], "SortExec" | "Paced", None) = (&plan.children()[..], plan.name(), plan.fetch()) else {
+        return Ok(None);
+    };
+    let Some((bounded, filtered)) = with_condition(input, condition)? else { return Ok(None) };
+    let over = |input| {
+        Arc::clone(plan).replace_children(vec![input], ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))
+    };
+    Ok(Some((over(bounded)?, over(filtered)?)))
+}

@@ -1,0 +1,174 @@
+//! The nodes of a remote scan and of its fragment's leaves: what runs on shards, where, and how much came back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use datafusion::logical_expr::Operator;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::metrics::MetricValue;
+use meridian_client::cluster::CatalogView;
+use meridian_fragment::BroadcastHashJoinExec;
+use meridian_fragment::{Bound, ChunkScanExec, SortColumn, Want};
+use serde_json::{Value, json};
+
+use super::node::{Label, Node, identifier};
+use super::sql::Sql;
+use crate::joins::StagedExec;
+use crate::operators::facts_of;
+use crate::remote_scan::RemoteScanExec;
+use crate::side::SideExec;
+use crate::source::Traffic;
+use crate::timing::{Actual, actual_in};
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// All operators of a plan and of its fragments, each before its inputs.
+pub(super) fn operators_of(plan: &Plan) -> Vec<&Plan> {
+    let (mut found, mut rest) = (Vec::new(), vec![plan]);
+    while let Some(plan) = rest.pop() {
+        found.push(plan);
+        rest.extend(plan.children().into_iter().rev());
+        rest.extend(hidden_in(plan));
+        rest.extend(plan.downcast_ref::<RemoteScanExec>().map(RemoteScanExec::fragment));
+    }
+    found
+}
+
+/// The plans that an operator keeps from the rules: the stages of a query, and the side of a join. The last one has
+/// the rows.
+pub(super) fn hidden_in(plan: &Plan) -> Vec<&Plan> {
+    if let Some(staged) = plan.downcast_ref::<StagedExec>() {
+        return staged.recording().map_or(vec![staged.plan()], |of| of.folded.iter().chain([&of.plan]).collect());
+    }
+    let broadcast = plan.downcast_ref::<BroadcastHashJoinExec>().and_then(|join| join.side().plan.as_ref());
+    broadcast.or_else(|| plan.downcast_ref::<SideExec>()?.plan()).into_iter().collect()
+}
+
+pub(super) fn leaves_of(plan: &Plan) -> Vec<&ChunkScanExec> {
+    operators_of(plan).into_iter().filter_map(|operator| operator.downcast_ref()).collect()
+}
+
+pub(super) fn scan_node(scan: &RemoteScanExec, view: &CatalogView, has_run: bool, shows_reads: bool) -> Node {
+    let (mut node, targets) = (Node::new("Remote Scan").on_table(&scan.table().name), scan.targets());
+    node.add("Pushed", pushed(scan.fragment()).join(", "));
+    node.add("Chunks", json!({ "scanned": targets.chunk_count(), "pruned": targets.chunks_pruned }));
+    let mut nodes: BTreeMap<String, (usize, Vec<&Traffic>)> = BTreeMap::new();
+    for (target, traffic) in targets.targets.iter().zip(scan.traffic()) {
+        let name = view.node(target.node).map_or_else(|| target.node.to_string(), |node| node.name.clone());
+        let (chunks, shards) = nodes.entry(name).or_default();
+        *chunks += target.chunks.len();
+        shards.push(traffic);
+    }
+    let line = |(name, (chunks, shards)): (String, (usize, Vec<&Traffic>))| {
+        let mut counts = vec![("Node", json!(name)), ("shards", json!(shards.len())), ("chunks", json!(chunks))];
+        if has_run {
+            counts.extend(measured(&shards, shows_reads));
+        }
+        counts.into_iter().collect::<Value>()
+    };
+    node.add("Data Node", nodes.into_iter().map(line).collect::<Vec<_>>());
+    node
+}
+
+fn pushed(fragment: &Plan) -> Vec<&'static str> {
+    let mut words = Vec::new();
+    let mut rest = vec![fragment];
+    while let Some(plan) = rest.pop() {
+        rest.extend(plan.children().into_iter().rev());
+        let mode = plan.downcast_ref::<AggregateExec>().map(AggregateExec::mode);
+        let is_partial = matches!(mode, Some(AggregateMode::Partial | AggregateMode::PartialReduce));
+        let word = if is_partial { Some("partial aggregate") } else { facts_of(plan.as_ref()).pushed };
+        words.extend(word.filter(|word| !words.contains(word)));
+    }
+    if meridian_fragment::leaves_of(fragment)
+        .iter()
+        .any(|leaf| leaf.projection().len() < leaf.table_schema().fields().len())
+    {
+        words.push("columns");
+    }
+    words
+}
+
+fn count(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+/// The counts of one data node's shards together.
+fn measured(shards: &[&Traffic], shows_reads: bool) -> Vec<(&'static str, Value)> {
+    let sum = |of: fn(&Traffic) -> u64| shards.iter().map(|shard| of(shard)).sum::<u64>();
+    let mut counts = vec![
+        ("rows scanned", sum(|shard| shard.remote().rows_scanned)),
+        ("segments scanned", sum(|shard| shard.remote().segments_scanned)),
+        ("segments pruned", sum(|shard| shard.remote().segments_pruned)),
+    ];
+    if shows_reads {
+        counts.push(("row groups scanned", sum(|shard| shard.remote().row_groups_scanned)));
+        counts.push(("row groups pruned", sum(|shard| shard.remote().row_groups_pruned)));
+        counts.push(("bytes read", sum(|shard| shard.remote().bytes_read)));
+    }
+    counts.push(("rows returned", sum(|shard| count(&shard.rows))));
+    // Within one process, rows are handed over without encoding.
+    counts.extend([("bytes", sum(|shard| count(&shard.bytes)))].into_iter().filter(|(_, bytes)| *bytes > 0));
+    let mut counts: Vec<_> = counts.into_iter().map(|(name, count)| (name, json!(count))).collect();
+    let time_us = shards.iter().map(|shard| count(&shard.elapsed_us)).max().unwrap_or_default();
+    counts.push(("ms", json!((time_us as f64 / 10.0).round() / 100.0)));
+    let retries = sum(|shard| count(&shard.retries));
+    counts.extend((retries > 0).then(|| ("retries", json!(retries))));
+    counts
+}
+
+pub(super) fn bytes_received(scan: &RemoteScanExec) -> u64 {
+    scan.traffic().iter().map(|shard| count(&shard.bytes)).sum()
+}
+
+/// The rows of all shards, and the time of the slowest. A shard that is stopped early, as by a LIMIT, reports no time.
+pub(super) fn actual_of_fragment(scan: &RemoteScanExec) -> Actual {
+    let rows = scan.traffic().iter().map(|shard| count(&shard.rows)).sum();
+    let slowest_us = scan.traffic().iter().map(|shard| shard.remote().elapsed_us).max().filter(|us| *us > 0);
+    slowest_us.map_or(Actual::untimed(rows), |us| Actual::within(rows, Duration::from_micros(us)))
+}
+
+/// The measurements of an operator within a fragment. Shards report only the rows of all their leaves together. Shards
+/// in the gateway's own process may run the very operators of the plan, whose metrics then tell the rest.
+pub(super) fn actual_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<Actual> {
+    if plan.is::<ChunkScanExec>() {
+        let rows = scan.traffic().iter().map(|shard| shard.remote().rows_scanned).sum();
+        return (meridian_fragment::leaves_of(scan.fragment()).len() == 1).then(|| Actual::untimed(rows));
+    }
+    let metrics = plan.metrics()?;
+    let runs = metrics.iter().filter(|metric| matches!(metric.value(), MetricValue::OutputRows(_))).count();
+    actual_in(&metrics).filter(|_| runs == scan.traffic().len() && bytes_received(scan) == 0)
+}
+
+pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
+    let mut node = Node::new(facts_of(leaf).title.unwrap_or(leaf.name()));
+    let name = |column: &usize| identifier(leaf.table_schema().field(*column).name());
+    let names = |columns: &[usize]| columns.iter().map(name).collect::<Vec<_>>();
+    match leaf.want() {
+        Want::Series(series) => node.add("Series Key", names(&series.key)),
+        Want::Sorted(order) => {
+            let key = |by: &SortColumn| {
+                let (way, nulls) =
+                    (if by.descending { "DESC" } else { "ASC" }, if by.nulls_first { "FIRST" } else { "LAST" });
+                format!("{} {way} NULLS {nulls}", name(&by.column))
+            };
+            node.add("Merge Order", order.iter().map(key).collect::<Vec<_>>());
+        }
+        _ => {}
+    }
+    let columns = names(leaf.projection());
+    node.add("Columns", columns.clone());
+    let conditions = |Bound { column, min, max }: &Bound| {
+        let is_point = min.is_some() && min == max;
+        let ends = [(if is_point { Operator::Eq } else { Operator::GtEq }, min), (Operator::LtEq, max)];
+        let ends = ends.into_iter().take(if is_point { 1 } else { 2 });
+        ends.filter_map(|(op, end)| Some(sql.comparison(&name(column), op, end.as_ref()?))).collect::<Vec<_>>()
+    };
+    node.add("Bounds", leaf.bounds().iter().flat_map(conditions).collect::<Vec<_>>().join(" AND "));
+    let schema = leaf.schema();
+    let output = schema.fields().iter().zip(columns).map(|(field, sql)| Label { field: Arc::clone(field), sql });
+    Node { output: output.collect(), ..node }
+}

@@ -1,0 +1,385 @@
+//! Writes the expressions of a physical plan as SQL. Kernels get the spelling of their operators and casts back, and
+//! whatever only serves the executor is left out: keys for comparisons, and the guards of AND and OR.
+
+use std::sync::Arc;
+
+use arrow::compute::SortOptions;
+use arrow::datatypes::{DataType, Field, Schema};
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::expressions::{
+    BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NegativeExpr,
+    NotExpr, TryCastExpr,
+};
+use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr, ScalarFunctionExpr};
+use datafusion::scalar::ScalarValue;
+use meridian_fragment::KeyFilter;
+use meridian_fragment::neighbour;
+use meridian_proto::SqlType;
+use meridian_proto::time::US_PER_DAY;
+
+use super::node::{Label, identifier};
+
+type Expr = Arc<dyn PhysicalExpr>;
+
+/// Gives a value's text in the session's formats; `None` for a value that has none.
+pub type TextOf<'a> = &'a dyn Fn(&ScalarValue) -> Option<String>;
+
+/// Most items of an IN list, and most characters of a constant, that are written out.
+const ITEMS_MAX: usize = 32;
+const CONSTANT_CHARS_MAX: usize = 256;
+
+/// The character between a column's name and the number that makes it unique within its statement.
+const HIDDEN: char = '\u{1}';
+
+/// Writes expressions over the rows of an operator's inputs.
+#[derive(Clone, Copy)]
+pub(super) struct Sql<'a> {
+    pub inputs: &'a [&'a [Label]],
+    pub text_of: TextOf<'a>,
+}
+
+impl<'a> Sql<'a> {
+    /// Writes an expression over other columns.
+    pub fn over(&self, columns: &[Label], expr: &Expr) -> String {
+        Sql { inputs: &[columns], text_of: self.text_of }.expr(expr)
+    }
+
+    pub fn expr(&self, expr: &Expr) -> String {
+        if let Some(column) = expr.downcast_ref::<Column>() {
+            self.label_of(column).map_or_else(|| name_of(column.name()), |label| label.sql.clone())
+        } else if let Some(literal) = expr.downcast_ref::<Literal>() {
+            self.constant(literal.value())
+        } else if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
+            self.binary(binary)
+        } else if let Some(key) = KeyFilter::key_of(expr) {
+            format!("({} IN (keys of the join))", self.expr(key))
+        } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
+            self.call(call)
+        } else if let Some(case) = expr.downcast_ref::<CaseExpr>() {
+            self.case(case)
+        } else if let Some(list) = expr.downcast_ref::<InListExpr>() {
+            self.in_list(list)
+        } else if let Some(cast) = expr.downcast_ref::<CastExpr>() {
+            format!("{}::{}", self.expr(cast.expr()), type_name(cast.cast_type()))
+        } else if let Some(cast) = expr.downcast_ref::<TryCastExpr>() {
+            format!("{}::{}", self.expr(cast.expr()), type_name(cast.cast_type()))
+        } else if let Some(like) = expr.downcast_ref::<LikeExpr>() {
+            let not = if like.negated() { "NOT " } else { "" };
+            let word = if like.case_insensitive() { "ILIKE" } else { "LIKE" };
+            format!("({} {not}{word} {})", self.expr(like.expr()), self.expr(like.pattern()))
+        } else {
+            self.other(expr)
+        }
+    }
+
+    pub fn list<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Vec<String> {
+        exprs.into_iter().map(|expr| self.expr(expr)).collect()
+    }
+
+    pub fn order<'e>(&self, keys: impl IntoIterator<Item = &'e PhysicalSortExpr>) -> Vec<String> {
+        keys.into_iter().map(|key| sorted(self.expr(&key.expr), key.options)).collect()
+    }
+
+    /// An operator of two inputs does not tell which one a column belongs to. Its place and its name do.
+    fn label_of(&self, column: &Column) -> Option<&'a Label> {
+        let has_name = |label: &&Label| label.field.name() == column.name();
+        let in_place = || self.inputs.iter().filter_map(|input| input.get(column.index()));
+        let together = || self.inputs.iter().copied().flatten();
+        let by_name = || together().nth(column.index()).filter(has_name).or_else(|| together().find(has_name));
+        in_place().find(has_name).or_else(by_name)
+    }
+
+    pub fn constant(&self, value: &ScalarValue) -> String {
+        let data_type = value.data_type();
+        let Some(text) = (self.text_of)(value).filter(|_| !value.is_null()) else {
+            return if value.is_null() { "NULL".to_owned() } else { value.to_string() };
+        };
+        let text = shortened(text, CONSTANT_CHARS_MAX);
+        let is_number = data_type.is_numeric() || data_type == DataType::LargeBinary;
+        match value {
+            ScalarValue::Boolean(Some(flag)) => flag.to_string(),
+            _ if is_number && text.ends_with(|last: char| last.is_ascii_digit()) => text,
+            _ if data_type.is_string() => format!("'{}'", text.replace('\'', "''")),
+            _ => format!("'{}'::{}", text.replace('\'', "''"), type_name(&data_type)),
+        }
+    }
+
+    /// Plans make the ends of ranges inclusive. An end is written as an exclusive one again where that is shorter.
+    pub fn comparison(&self, left: &str, op: Operator, value: &ScalarValue) -> String {
+        let (step, strict) = match op {
+            Operator::GtEq => (-1, ">"),
+            Operator::LtEq => (1, "<"),
+            _ => return format!("({left} {} {})", symbol_of(op), self.constant(value)),
+        };
+        let next = match value {
+            ScalarValue::TimestampMicrosecond(Some(us), _) if *us != i64::MIN && *us != i64::MAX => {
+                neighbour(value, step)
+            }
+            ScalarValue::Float64(Some(end)) => Some(if step > 0 { end.next_up() } else { end.next_down() }.into()),
+            ScalarValue::Float32(Some(end)) => Some(if step > 0 { end.next_up() } else { end.next_down() }.into()),
+            _ => None,
+        };
+        let text = self.constant(value);
+        match next.map(|next| self.constant(&next)).filter(|next| next.len() < text.len()) {
+            Some(next) => format!("({left} {strict} {next})"),
+            None => format!("({left} {op} {text})"),
+        }
+    }
+
+    fn binary(&self, binary: &BinaryExpr) -> String {
+        let (left, op, right) = (binary.left(), *binary.op(), binary.right());
+        if matches!(op, Operator::And | Operator::Or) {
+            return format!("({})", self.list(operands(binary)).join(&format!(" {op} ")));
+        }
+        match right.downcast_ref::<Literal>().map(Literal::value) {
+            // Floats are added by a kernel. This sum only turns minus zero into zero.
+            Some(ScalarValue::Float64(Some(0.0)) | ScalarValue::Float32(Some(0.0))) if op == Operator::Plus => {
+                self.expr(left)
+            }
+            // The key of a jsonb does not tell its value.
+            Some(key @ ScalarValue::Binary(_)) if kernel_of(left) == Some("jsonb_order") => {
+                self.comparison(&format!("jsonb_order({})", self.expr(left)), op, key)
+            }
+            Some(value) => self.comparison(&self.expr(left), op, &value_of_key(left, value)),
+            None => format!("({} {} {})", self.expr(left), symbol_of(op), self.expr(right)),
+        }
+    }
+
+    fn in_list(&self, list: &InListExpr) -> String {
+        let item = |item: &Expr| match item.downcast_ref::<Literal>() {
+            Some(literal) => self.constant(&value_of_key(list.expr(), literal.value())),
+            None => self.expr(item),
+        };
+        let mut items: Vec<String> = list.list().iter().take(ITEMS_MAX).map(item).collect();
+        if list.list().len() > ITEMS_MAX {
+            items.push(format!("and {} more", list.list().len() - ITEMS_MAX));
+        }
+        format!("({} {}IN ({}))", self.expr(list.expr()), if list.negated() { "NOT " } else { "" }, items.join(", "))
+    }
+
+    fn case(&self, case: &CaseExpr) -> String {
+        let mut words = vec!["CASE".to_owned()];
+        words.extend(case.expr().map(|operand| self.expr(operand)));
+        let branch = |(when, then): &(Expr, Expr)| format!("WHEN {} THEN {}", self.expr(when), self.expr(then));
+        words.extend(case.when_then_expr().iter().map(branch));
+        words.extend(case.else_expr().map(|otherwise| format!("ELSE {}", self.expr(otherwise))));
+        words.join(" ") + " END"
+    }
+
+    fn call(&self, call: &ScalarFunctionExpr) -> String {
+        let (name, arguments) = (call.fun().name(), self.list(call.args()));
+        let is_path = |step: &Expr| step.downcast_ref::<Literal>().is_some_and(|of| of.value().data_type().is_nested());
+        match (name, arguments.as_slice()) {
+            (
+                "interval_order" | "jsonb_order" | "numeric_key" | "numeric_keys" | "numeric_value" | "range_key"
+                | "spread" | "typed",
+                [value],
+            ) => value.clone(),
+            (
+                "date_to_timestamp" | "double_of" | "double_to_real" | "from_text" | "numeric_to_double"
+                | "timestamp_to_date" | "to_text",
+                [value],
+            ) => {
+                let field = call.return_field(&Schema::empty());
+                format!("{value}::{}", field.map_or_else(|_| type_name(call.return_type()), |of| type_of(&of)))
+            }
+            ("numeric_negate", [value]) => format!("(- {value})"),
+            ("timezone", [zone, time]) => format!("({time} AT TIME ZONE {zone})"),
+            ("extract", [unit, time]) => format!("EXTRACT({} FROM {time})", unit.trim_matches('\'')),
+            ("json_get", [json, path]) if is_path(&call.args()[1]) => format!("({json} #> {path})"),
+            ("json_get_text", [json, path]) if is_path(&call.args()[1]) => format!("({json} #>> {path})"),
+            // A third argument is the session's time zone.
+            (_, [left, right, ..]) if let Some(symbol) = operator_of(name) => format!("({left} {symbol} {right})"),
+            _ => format!("{}({})", without_numbers(name), arguments.join(", ")),
+        }
+    }
+
+    fn other(&self, expr: &Expr) -> String {
+        match expr.children().as_slice() {
+            [operand] if expr.is::<IsNullExpr>() => format!("({} IS NULL)", self.expr(operand)),
+            [operand] if expr.is::<IsNotNullExpr>() => format!("({} IS NOT NULL)", self.expr(operand)),
+            [operand] if expr.is::<NotExpr>() => format!("(NOT {})", self.expr(operand)),
+            [operand] if expr.is::<NegativeExpr>() => format!("(- {})", self.expr(operand)),
+            operands => self.rewritten(&expr.to_string(), operands.iter().copied()),
+        }
+    }
+
+    /// DataFusion's text of an operator or an expression, with SQL in place of the expressions within it.
+    pub fn rewritten<'e>(&self, text: &str, parts: impl IntoIterator<Item = &'e Expr>) -> String {
+        let mut parts: Vec<(String, &Expr)> = parts.into_iter().map(|part| (part.to_string(), part)).collect();
+        parts.retain(|(written, _)| !written.is_empty());
+        parts.sort_by_key(|(written, _)| std::cmp::Reverse(written.len()));
+        let (mut done, mut between, mut rest) = (String::new(), String::new(), text);
+        while let Some(next) = rest.chars().next() {
+            let is_within_word = between.ends_with(|last: char| last.is_alphanumeric() || "_@".contains(last));
+            match parts.iter().find(|(written, _)| !is_within_word && rest.starts_with(written)) {
+                Some((written, part)) => {
+                    done = done + &without_numbers(&std::mem::take(&mut between)) + &self.expr(part);
+                    rest = &rest[written.len()..];
+                }
+                None => {
+                    between.push(next);
+                    rest = &rest[next.len_utf8()..];
+                }
+            }
+        }
+        done + &without_numbers(&between)
+    }
+
+    pub fn aggregate(&self, function: &AggregateFunctionExpr, filter: Option<&Expr>) -> String {
+        let (name, arguments) = (function.fun().name(), function.expressions());
+        let is_constant = |of: &Expr| of.downcast_ref::<Literal>().is_some_and(|of| !of.value().is_null());
+        let mut inner = match (name, arguments.as_slice()) {
+            ("count", [counted]) if is_constant(counted) && !function.is_distinct() => "*".to_owned(),
+            ("sum" | "avg", [summed]) => self.expr(self.before_widening(summed)),
+            _ => self.list(&arguments).join(", "),
+        };
+        if function.is_distinct() {
+            inner.insert_str(0, "DISTINCT ");
+        }
+        let order = self.order(function.order_bys()).join(", ");
+        if !order.is_empty() && function.fun().supports_within_group_clause() {
+            // DataFusion has the sorted value as the first argument.
+            inner = format!("{}) WITHIN GROUP (ORDER BY {order}", self.list(arguments.iter().skip(1)).join(", "));
+        } else if !order.is_empty() {
+            inner = format!("{inner} ORDER BY {order}");
+        }
+        let filter = filter.map(|filter| format!(" FILTER (WHERE {})", self.expr(filter))).unwrap_or_default();
+        format!("{}({inner}){filter}", name.strip_prefix("decimal_").unwrap_or(name))
+    }
+
+    /// The column below the cast that gives a sum of integers its room.
+    fn before_widening<'e>(&self, summed: &'e Expr) -> &'e Expr {
+        let cast = summed.downcast_ref::<CastExpr>().filter(|cast| !cast.cast_type().is_floating());
+        let is_integer = |inner: &&Expr| {
+            let label = inner.downcast_ref::<Column>().and_then(|column| self.label_of(column));
+            label.is_some_and(|label| label.field.data_type().is_integer())
+        };
+        cast.map(CastExpr::expr).filter(is_integer).unwrap_or(summed)
+    }
+}
+
+/// The operands of a chain of ANDs, or of ORs. One that a CASE guards is taken out of it.
+fn operands(chain: &BinaryExpr) -> Vec<&Expr> {
+    let (mut found, mut rest) = (Vec::new(), vec![unguarded(chain), chain.left()]);
+    while let Some(expr) = rest.pop() {
+        match expr.downcast_ref::<BinaryExpr>().filter(|inner| inner.op() == chain.op()) {
+            Some(inner) => rest.extend([unguarded(inner), inner.left()]),
+            None => found.push(expr),
+        }
+    }
+    found
+}
+
+/// The `right` of `left AND CASE WHEN left IS NOT FALSE THEN right ELSE false END`, or else the right side as it is.
+fn unguarded(binary: &BinaryExpr) -> &Expr {
+    let decides = ScalarValue::from(*binary.op() == Operator::Or);
+    let is_decided = |expr: &Expr| expr.downcast_ref::<Literal>().is_some_and(|of| *of.value() == decides);
+    let is_guard = |when: &Expr| {
+        let when = when.downcast_ref::<BinaryExpr>().filter(|when| *when.op() == Operator::IsDistinctFrom);
+        when.is_some_and(|when| when.left() == binary.left() && is_decided(when.right()))
+    };
+    let case = binary.right().downcast_ref::<CaseExpr>().filter(|case| case.else_expr().is_some_and(is_decided));
+    match case.map(CaseExpr::when_then_expr) {
+        Some([(when, then)]) if is_guard(when) => then,
+        _ => binary.right(),
+    }
+}
+
+/// The value that a constant stands for if it is compared with the key of a numeric or an interval.
+fn value_of_key(compared: &Expr, key: &ScalarValue) -> ScalarValue {
+    const NS_PER_DAY: i128 = US_PER_DAY as i128 * 1000;
+    match (kernel_of(compared), key) {
+        (Some("numeric_key"), ScalarValue::Binary(bytes)) => ScalarValue::LargeBinary(bytes.clone()),
+        (Some("interval_order"), ScalarValue::Decimal128(Some(ns), ..))
+            if let Ok(days) = i32::try_from(ns / NS_PER_DAY) =>
+        {
+            ScalarValue::new_interval_mdn(0, days, (ns % NS_PER_DAY) as i64)
+        }
+        _ => key.clone(),
+    }
+}
+
+fn kernel_of(expr: &Expr) -> Option<&str> {
+    expr.downcast_ref::<ScalarFunctionExpr>().map(|call| call.fun().name())
+}
+
+fn symbol_of(op: Operator) -> String {
+    match op {
+        Operator::NotEq => "<>".to_owned(),
+        Operator::BitwiseXor => "#".to_owned(),
+        op => op.to_string(),
+    }
+}
+
+/// The operator that a kernel computes.
+fn operator_of(kernel: &str) -> Option<&'static str> {
+    Some(match kernel.split_once('_')? {
+        ("int" | "float" | "numeric" | "decimal" | "time" | "date" | "interval", operation) => match operation {
+            "add" => "+",
+            "subtract" | "difference" => "-",
+            "multiply" => "*",
+            "divide" => "/",
+            "modulo" => "%",
+            _ => return None,
+        },
+        ("text" | "jsonb" | "array", "concat") => "||",
+        ("jsonb" | "array", "contains") => "@>",
+        ("array", "overlaps") => "&&",
+        ("json", "get") => "->",
+        ("json", "get_text") => "->>",
+        ("jsonb", "delete") => "-",
+        ("jsonb", "delete_path") => "#-",
+        ("jsonb", "exists") => "?",
+        ("jsonb", "exists_any") => "?|",
+        ("jsonb", "exists_all") => "?&",
+        _ => return None,
+    })
+}
+
+/// A sort key without the words that are SQL's defaults.
+pub(super) fn sorted(key: String, options: SortOptions) -> String {
+    key + match (options.descending, options.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    }
+}
+
+pub(super) fn shortened(mut text: String, chars_max: usize) -> String {
+    if let Some((end, _)) = text.char_indices().nth(chars_max) {
+        text.replace_range(end.., "...");
+    }
+    text
+}
+
+fn type_name(data_type: &DataType) -> String {
+    type_of(&Field::new("", data_type.clone(), true))
+}
+
+fn type_of(field: &Field) -> String {
+    SqlType::of_field(field).map_or_else(|| "record".to_owned(), |of| of.to_string())
+}
+
+/// The name of a column that no input explains.
+pub(super) fn name_of(column: &str) -> String {
+    let shown = column.split(HIDDEN).next().unwrap_or(column);
+    // DataFusion names a computed column after its expression, which is no identifier.
+    if shown.contains('(') { without_numbers(column) } else { identifier(shown) }
+}
+
+/// A text without the positions of columns, as in `time@0`, and without the numbers that make names unique.
+fn without_numbers(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut letters = text.chars().peekable();
+    while let Some(letter) = letters.next() {
+        if letter == HIDDEN || (letter == '@' && letters.peek().is_some_and(char::is_ascii_digit)) {
+            while letters.next_if(char::is_ascii_digit).is_some() {}
+        } else {
+            plain.push(letter);
+        }
+    }
+    plain
+}

@@ -1,0 +1,62 @@
+//! Where joins run. `order` chooses their order while a query is planned. All else is decided by `stage` while it runs,
+//! from the rows that the left side of each join turns out to have.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
+use datafusion::physical_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
+use meridian_fragment::join::{Join, Plan};
+use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
+
+use crate::operators::facts_of;
+use crate::side::SideExec;
+
+mod order;
+mod restrict;
+mod constants;
+mod sort_merge;
+mod stage;
+mod staged;
+
+pub use self::order::OrderJoins;
+pub use self::stage::Options;
+pub use self::staged::{StagedExec, measured, prepare};
+
+/// Whether a plan has joins that run in stages. Such a plan must reach [`prepare`] with nothing pushed down.
+#[must_use]
+pub fn has_joins(plan: &Plan) -> bool {
+    !plan.is::<RecursiveQueryExec>() && (Join::of(plan).is_some() || plan.children().into_iter().any(has_joins))
+}
+
+/// For a join: where it runs, and why.
+#[must_use]
+pub(crate) fn placement_of(plan: &Plan, is_on_shards: bool) -> Option<String> {
+    if plan.is::<SeriesJoinExec>() {
+        return Some(match is_on_shards {
+            true => "shards, since the partners of each row are in its slot".to_owned(),
+            false => "access node, since the sides do not have the same slots".to_owned(),
+        });
+    }
+    if plan.is::<BroadcastHashJoinExec>() {
+        return Some("shards, since one side is small enough to be broadcast".to_owned());
+    }
+    let [mut left, _] = plan.children()[..] else { return None };
+    while let [input] = left.children()[..]
+        && (facts_of(left.as_ref()).is_exchange || left.name() == "SortExec")
+    {
+        left = input;
+    }
+    match left.downcast_ref::<SideExec>() {
+        Some(side) if !side.reason().is_empty() => Some(format!("access node, since {}", side.reason())),
+        _ => Join::of(plan).map(|_| "access node".to_owned()),
+    }
+}
+
+/// The operator over other inputs, which may have fewer partitions.
+fn over(plan: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+    if plan.children().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
+        return Ok(Arc::clone(plan));
+    }
+    Arc::clone(plan).replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
+}

@@ -1,0 +1,45 @@
+//! A join whose left side does not fit into memory sorts both sides, since sorts can spill.
+
+use std::sync::Arc;
+
+use arrow::compute::SortOptions;
+use datafusion::common::Result;
+use datafusion::physical_expr::expressions::UnKnownColumn;
+use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
+use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
+use datafusion::physical_plan::joins::SortMergeJoinExec;
+use datafusion::physical_plan::repartition::RepartitionExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::{ExecutionPlanProperties, Partitioning};
+use meridian_fragment::join::{Expression, Join, Plan};
+
+/// The join in one partition; `None` if it has no keys to sort by, or is NOT IN.
+pub(super) fn sort_merge(join: &Join, left: &Plan, right: &Plan) -> Result<Option<Plan>> {
+    let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.on.iter().cloned().unzip();
+    let (Some(left), Some(right), None) = (sorted(left, left_keys), sorted(right, right_keys), join.null_aware_keys)
+    else {
+        return Ok(None);
+    };
+    let (on, options) = (join.on.clone(), vec![SortOptions::default(); join.on.len()]);
+    let merged =
+        SortMergeJoinExec::try_new(left, right, on, join.filter.clone(), join.kind, options, join.null_equality())?;
+    Ok(Some(Arc::new(merged.with_projection(join.projection.clone())?)))
+}
+
+fn sorted(plan: &Plan, keys: Vec<Expression>) -> Option<Plan> {
+    let order = LexOrdering::new(keys.into_iter().map(PhysicalSortExpr::new_default))?;
+    Some(Arc::new(SortExec::new(order, Arc::new(CoalescePartitionsExec::new(Arc::clone(plan))))))
+}
+
+/// The rows of `plan` in the partitions and the order of `model`, on which the operators above may rely.
+pub(super) fn arranged_like(model: &Plan, mut plan: Plan) -> Result<Plan> {
+    if let hashed @ Partitioning::Hash(keys, _) = model.output_partitioning()
+        && !keys.iter().any(|key| key.is::<UnKnownColumn>())
+    {
+        plan = Arc::new(RepartitionExec::try_new(plan, hashed.clone())?);
+    }
+    if let Some(order) = model.output_ordering() {
+        plan = Arc::new(SortExec::new(order.clone(), plan).with_preserve_partitioning(true));
+    }
+    Ok(plan)
+}

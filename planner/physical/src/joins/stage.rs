@@ -1,0 +1,355 @@
+//! Runs the left side of each join before the rest of the plan, from the top down, and decides by its rows.
+//!
+//! | left side | the join |
+//! |---|---|
+//! | no rows | is dropped with its right side, unless that must be returned |
+//! | one row | becomes constants |
+//! | small | travels to the shards of the right side |
+//! | fits into memory | is a hash join at the gateway |
+//! | larger | is a merge of sorted sides, which spill |
+//!
+//! In all but the last case, the keys restrict the scans of the right side first.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arrow::array::{ArrayRef, RecordBatch};
+use datafusion::common::{JoinSide, JoinType, Result};
+use datafusion::execution::TaskContext;
+use datafusion::physical_plan::ChildrenPropertiesMode;
+use datafusion::physical_plan::ExecutionPlanProperties;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy};
+use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
+use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
+use datafusion::physical_plan::limit::LocalLimitExec;
+use datafusion::physical_plan::materialized_cte::MaterializedCteExec;
+use datafusion::physical_plan::repartition::RepartitionExec;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_fragment::join::{Expression, Join, Plan, column, is_volatile};
+use meridian_fragment::{Broadcast, BroadcastHashJoinExec};
+use meridian_proto::rows::batch_bytes;
+use tokio_util::sync::CancellationToken;
+
+use super::constants::WithConstants;
+use super::restrict::to_ends;
+use super::restrict::{partners_max, to_keys};
+use super::sort_merge::{arranged_like, sort_merge};
+use super::{has_joins, over};
+use crate::estimate::Estimator;
+use crate::heavy::stoppable;
+use crate::remote_scan::RemoteScanExec;
+use crate::rules::distribute;
+use crate::rules::push_down::{absorbed, push_down};
+use crate::rules::series_joins::as_series_join;
+use crate::side::SideExec;
+use crate::timing::timed;
+
+/// Limits of a broadcast side. Each shard builds a hash table of it, within its memory for scans.
+const BROADCAST_ROWS_MAX: usize = 100_000;
+const BROADCAST_BYTES_MAX: usize = 8 << 20;
+/// Rows of a side that are broadcast whatever the other side has.
+const FEW_ROWS: usize = 1024;
+/// Most rows that the joins of a fragment make, or try, for one row of the table. A shard notices a cancel only
+/// between two batches of the table.
+const PARTNERS_MAX: usize = 256;
+/// Rows up to which handing them to other threads costs more than it saves.
+const ONE_THREAD_ROWS_MAX: f64 = 10_000.0;
+/// Rows for each distinct key from which the keys of a subquery are made distinct before a semi or anti join.
+const REPEATS_MIN: f64 = 4.0;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// `meridian.enable_leaves`.
+    pub leaves: bool,
+    /// `meridian.enable_join_pushdown`.
+    pub pushes_joins: bool,
+    pub cancel: CancellationToken,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Run,
+    /// EXPLAIN ANALYZE: the plans of all sides are kept.
+    Record,
+    /// EXPLAIN: no side runs, and estimates decide.
+    Describe,
+}
+
+pub(super) struct Stager {
+    pub options: Options,
+    pub purpose: Purpose,
+    pub context: Arc<TaskContext>,
+    /// Plans of the sides that have left the plan, as constants or because they were empty.
+    pub folded: Mutex<Vec<Plan>>,
+}
+
+enum Folded {
+    Plan(Plan),
+    Constants(WithConstants),
+}
+
+impl Stager {
+    /// The plan that remains to be run, with its fragments.
+    pub(super) fn finished(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+        async move {
+            let plan = self.with_ctes(plan).await?;
+            let plan = self.folded(&plan).await?.like(&plan)?;
+            let plan = self.staged(plan).await?;
+            let plan = distribute(on_one_thread(&plan)?.unwrap_or(plan), self.options.leaves)?;
+            let plan = stoppable(plan, &self.options.cancel)?;
+            if self.purpose == Purpose::Record { timed(&plan) } else { Ok(plan) }
+        }
+        .boxed()
+    }
+
+    /// Finishes the bodies of CTEs that are computed once. The first side that reads one runs it.
+    fn with_ctes(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+        async move {
+            let mut inputs: Vec<Plan> = plan.children().into_iter().cloned().collect();
+            if !has_joins(&plan) {
+                return Ok(plan);
+            }
+            let is_cte = plan.is::<MaterializedCteExec>();
+            if is_cte && !inputs[0].is::<SideExec>() {
+                inputs[0] = SideExec::later(self.finished(Arc::clone(&inputs[0])).await?);
+                // The scans of a CTE run the body that it was last built with.
+                over(&plan, inputs.clone())?;
+            }
+            for input in &mut inputs[usize::from(is_cte)..] {
+                *input = self.with_ctes(Arc::clone(input)).await?;
+            }
+            over(&plan, inputs)
+        }
+        .boxed()
+    }
+
+    /// Runs the sides of joins without keys, such as scalar subqueries. Their constants may restrict any scan below.
+    fn folded<'a>(&'a self, plan: &'a Plan) -> BoxFuture<'a, Result<Folded>> {
+        async move {
+            let inputs = plan.children();
+            if !has_joins(plan) || !self.options.pushes_joins {
+                return Ok(Folded::Plan(Arc::clone(plan)));
+            }
+            if let [input] = inputs[..] {
+                return Ok(match self.folded(input).await? {
+                    Folded::Constants(constants) => constants.below(plan)?.map_or_else(Folded::Plan, Folded::Constants),
+                    Folded::Plan(input) => Folded::Plan(over(plan, vec![input])?),
+                });
+            }
+            let mut done = Vec::with_capacity(inputs.len());
+            let join = Join::of(plan).filter(|join| join.on.is_empty() && plan.fetch().is_none());
+            for (at, input) in inputs.into_iter().enumerate() {
+                let is_side = at == 0 && Join::of(plan).is_some();
+                done.push(if is_side { Arc::clone(input) } else { self.folded(input).await?.like(input)? });
+            }
+            if let Some(join) = join.filter(|_| Estimator::default().of(&done[0]).rows <= 1.0) {
+                let side = self.run(&done[0]).await?;
+                if let Some(constants) = self.constants(&join, &side, &done[1])? {
+                    return Ok(Folded::Constants(constants));
+                }
+                done[0] = side.because("");
+            }
+            over(plan, done).map(Folded::Plan)
+        }
+        .boxed()
+    }
+
+    fn staged(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+        async move {
+            if !has_joins(&plan) {
+                return Ok(plan);
+            }
+            if let Some(join) = Join::of(&plan) {
+                if self.options.pushes_joins
+                    && let Some(joined) = as_series_join(&plan)?
+                {
+                    return self.staged(joined).await;
+                }
+                let joined = self.joined(&plan, join).await?;
+                return Ok(plan
+                    .fetch()
+                    .map_or(Arc::clone(&joined), |rows| Arc::new(LocalLimitExec::new(joined, rows))));
+            }
+            let mut inputs = Vec::new();
+            for input in plan.children() {
+                inputs.push(self.staged(Arc::clone(input)).await?);
+            }
+            over(&plan, inputs)
+        }
+        .boxed()
+    }
+
+    async fn joined(&self, plan: &Plan, mut join: Join) -> Result<Plan> {
+        let is_partitioned =
+            plan.downcast_ref::<HashJoinExec>().is_some_and(|of| of.mode == PartitionMode::Partitioned);
+        let (left, mut right) = (plan.children()[0], Arc::clone(plan.children()[1]));
+        let may_push = self.options.pushes_joins;
+        let distinct = if may_push && !is_partitioned { distinct_keys(&mut join, JoinSide::Left, left)? } else { None };
+        let side = self.run(distinct.as_ref().unwrap_or_else(|| without_exchanges(left))).await?;
+        let Some(rows) = side.whole().cloned() else {
+            let (side, right) = (side.because("its sides do not fit into memory"), self.staged(right).await?);
+            return match sort_merge(&join, &side, without_exchanges(&right))? {
+                Some(merged) => arranged_like(plan, merged),
+                None => join.over(side, right, PartitionMode::CollectLeft),
+            };
+        };
+        let keys: Vec<_> =
+            join.on.iter().map(|(key, _)| key.evaluate(&rows)?.into_array(rows.num_rows())).collect::<Result<_>>()?;
+        if may_push && self.purpose != Purpose::Describe && join.drops_unmatched(JoinSide::Right) {
+            if rows.num_rows() == 0 {
+                self.note_folded(&side);
+                return arranged_like(plan, Arc::new(EmptyExec::new(plan.schema())));
+            }
+            if let Some(constants) = self.constants(&join, &side, &right)? {
+                return self.staged(constants.like(plan)?).await;
+            }
+            for ((_, key), values) in join.on.iter().zip(&keys).filter(|_| !join.nulls_equal) {
+                right = to_keys(&right, key, values)?;
+            }
+            right = to_ends(right, &join, &rows)?;
+        }
+        if may_push && !is_partitioned {
+            right = distinct_keys(&mut join, JoinSide::Right, &right)?.unwrap_or(right);
+        }
+        let right = self.staged(right).await?;
+        let reason = match self.broadcast(
+            &join,
+            &side,
+            (rows, &keys),
+            if is_partitioned { without_exchanges(&right) } else { &right },
+        )? {
+            Ok(pushed) if is_partitioned => return arranged_like(plan, pushed),
+            Ok(pushed) => return Ok(pushed),
+            Err(reason) => reason,
+        };
+        if is_partitioned {
+            return join.over(arranged_like(left, side.because(reason))?, right, PartitionMode::Partitioned);
+        }
+        join.over(side.because(reason), right, PartitionMode::CollectLeft)
+    }
+
+    async fn run(&self, side: &Plan) -> Result<SideExec> {
+        if let Some(ran) = side.downcast_ref::<SideExec>() {
+            return Ok(ran.clone());
+        }
+        let plan = self.finished(Arc::clone(side)).await?;
+        match self.purpose {
+            Purpose::Run => Ok(SideExec::run(plan, &self.context).await?.without_plan()),
+            Purpose::Record => SideExec::run(plan, &self.context).await,
+            Purpose::Describe => Ok(SideExec::not_run(plan, &self.context)),
+        }
+    }
+
+    fn constants(&self, join: &Join, side: &SideExec, right: &Plan) -> Result<Option<WithConstants>> {
+        let constants = side.whole().map(|row| WithConstants::of(join, row, right)).transpose()?.flatten();
+        Ok(constants.inspect(|_| self.note_folded(side)))
+    }
+
+    fn note_folded(&self, side: &SideExec) {
+        self.folded.lock().unwrap_or_else(PoisonError::into_inner).extend(side.plan().cloned());
+    }
+
+    /// The scan of the right side with the join in its fragment, or the reason against that.
+    fn broadcast(
+        &self,
+        join: &Join,
+        side: &SideExec,
+        (rows, keys): (RecordBatch, &[ArrayRef]),
+        right: &Plan,
+    ) -> Result<std::result::Result<Plan, &'static str>> {
+        let guessed =
+            side.plan().filter(|_| self.purpose == Purpose::Describe).map(|plan| Estimator::default().of(plan));
+        let count = guessed.as_ref().map_or(rows.num_rows(), |estimate| estimate.rows as usize);
+        if !self.options.pushes_joins {
+            return Ok(Err("meridian.enable_join_pushdown is off"));
+        } else if !join.follows_right() {
+            return Ok(Err("rows of the smaller side are returned once for all shards"));
+        } else if count > BROADCAST_ROWS_MAX || batch_bytes(&rows) > BROADCAST_BYTES_MAX {
+            return Ok(Err("both sides are too large to be broadcast"));
+        }
+        let pushed = push_down(Arc::clone(right))?;
+        let Some(scan) = pushed.downcast_ref::<RemoteScanExec>() else {
+            return Ok(Err("the larger side is computed on the access node"));
+        };
+        let sent = count * scan.targets().targets.len();
+        if count > FEW_ROWS && sent as f64 > Estimator::default().of(&pushed).rows {
+            return Ok(Err("a broadcast would send more rows than it saves"));
+        }
+        let partners_max = match guessed {
+            Some(of) => count / join.on.iter().map(|(key, _)| of.distinct_of(key)).product::<f64>().max(1.0) as usize,
+            None => partners_max(keys, count)?,
+        };
+        if partners_max.saturating_mul(partners_in(scan.fragment())) > PARTNERS_MAX {
+            return Ok(Err("a row may have too many partners"));
+        }
+        let side = Broadcast { rows, partners_max, plan: side.plan().cloned() };
+        let node: Plan = Arc::new(BroadcastHashJoinExec::try_new(side, join.clone(), Arc::clone(&pushed))?);
+        Ok(absorbed(&node, scan, ChildrenPropertiesMode::Recompute)?.ok_or("it computes something that shards cannot"))
+    }
+}
+
+impl Folded {
+    fn like(self, model: &Plan) -> Result<Plan> {
+        match self {
+            Self::Plan(plan) => Ok(plan),
+            Self::Constants(constants) => constants.like(model),
+        }
+    }
+}
+
+/// For the subquery of a semi or anti join whose keys repeat: a plan of the distinct keys, which `join` then reads.
+/// Keys of series are found without a look at their rows.
+fn distinct_keys(join: &mut Join, side: JoinSide, plan: &Plan) -> Result<Option<Plan>> {
+    let kind = if side == JoinSide::Right { join.kind } else { join.kind.swap() };
+    let is_subquery = matches!(kind, JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark);
+    let mut keys: Vec<&mut Expression> =
+        join.on.iter_mut().map(|(left, right)| if side == JoinSide::Left { left } else { right }).collect();
+    if !is_subquery || join.filter.is_some() || keys.is_empty() || keys.iter().any(|key| is_volatile(key)) {
+        return Ok(None);
+    }
+    let (plan, schema) = (without_exchanges(plan), plan.schema());
+    let estimate = Estimator::default().of(plan);
+    if keys.iter().map(|key| estimate.distinct_of(key)).product::<f64>() * REPEATS_MIN > estimate.rows {
+        return Ok(None);
+    }
+    let named = keys.iter().enumerate().map(|(at, key)| (Arc::clone(key), format!("key{at}")));
+    let groups = PhysicalGroupBy::new_single(named.collect());
+    let step = |mode, groups, input| AggregateExec::try_new(mode, groups, vec![], vec![], input, Arc::clone(&schema));
+    let parts = Arc::new(step(AggregateMode::Partial, groups.clone(), Arc::clone(plan))?);
+    let distinct: Plan =
+        Arc::new(step(AggregateMode::Final, groups.as_final(), Arc::new(CoalescePartitionsExec::new(parts)))?);
+    for (at, key) in keys.iter_mut().enumerate() {
+        **key = column(&distinct.schema(), at);
+    }
+    Ok(Some(distinct))
+}
+
+/// The plan without the operators at its top that only spread its rows over partitions, or gather them.
+fn without_exchanges(plan: &Plan) -> &Plan {
+    match plan.children()[..] {
+        [input] if (plan.is::<RepartitionExec>() || plan.is::<CoalescePartitionsExec>()) && plan.fetch().is_none() => {
+            without_exchanges(input)
+        }
+        _ => plan,
+    }
+}
+
+/// The plan without its exchanges; `None` unless it reads few rows from one shard, and nothing else.
+fn on_one_thread(plan: &Plan) -> Result<Option<Plan>> {
+    match plan.children()[..] {
+        [] => {
+            let is_alone = plan.is::<RemoteScanExec>() && plan.output_partitioning().partition_count() == 1;
+            Ok((is_alone && Estimator::default().of(plan).rows <= ONE_THREAD_ROWS_MAX).then(|| Arc::clone(plan)))
+        }
+        [input] if plan.is::<RepartitionExec>() => on_one_thread(input),
+        [input] => on_one_thread(input)?.map(|input| over(plan, vec![input])).transpose(),
+        _ => Ok(None),
+    }
+}
+
+/// Most rows that the joins of a fragment make of one row.
+fn partners_in(fragment: &Plan) -> usize {
+    let own = fragment.downcast_ref::<BroadcastHashJoinExec>().map_or(1, |join| join.side().partners_max.max(1));
+    fragment.children().into_iter().map(partners_in).fold(own, usize::saturating_mul)
+}

@@ -1,0 +1,163 @@
+//! The left input of a join after it has run, or has begun to. No rule looks below this operator.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use datafusion::common::{Result, resources_err};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::EquivalenceProperties;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, execute_stream,
+};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_fragment::join::Plan;
+use meridian_fragment::operator_methods;
+use meridian_proto::rows::batch_bytes;
+
+/// Bytes that a hash table needs for each row, beside the row itself.
+const ENTRY_BYTES: usize = 48;
+/// Bytes of a side up to which its texts surely fit the offsets of one batch.
+const BATCH_BYTES_MAX: usize = i32::MAX as usize;
+
+#[derive(Clone)]
+pub struct SideExec {
+    rows: Rows,
+    /// The plan that computed the rows, if it is kept for EXPLAIN.
+    plan: Option<Plan>,
+    /// Why the join runs at the gateway.
+    reason: &'static str,
+    properties: Arc<PlanProperties>,
+}
+
+#[derive(Clone)]
+enum Rows {
+    /// The reservation keeps the room for the join's hash table until the join takes it.
+    Whole(RecordBatch, Arc<MemoryReservation>),
+    /// Rows that do not fit into memory. They can be read once.
+    Streamed(Arc<Mutex<Option<SendableRecordBatchStream>>>, usize),
+    /// The plan runs when its rows are asked for.
+    Later(Plan),
+}
+
+impl SideExec {
+    /// Runs a plan to its end, or until its rows and their hash table would take half of the statements' memory.
+    pub(crate) async fn run(plan: Plan, context: &Arc<TaskContext>) -> Result<Self> {
+        let (schema, pool) = (plan.schema(), context.memory_pool());
+        let bytes_max = if let MemoryLimit::Finite(bytes) = pool.memory_limit() { bytes / 2 } else { usize::MAX };
+        let memory = MemoryConsumer::new("side of a join").register(pool);
+        let mut input = execute_stream(Arc::clone(&plan), Arc::clone(context))?;
+        let (mut batches, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(batch) = input.try_next().await? {
+            (count, bytes) = (count + batch.num_rows(), bytes + batch_bytes(&batch));
+            batches.push(batch);
+            // The rows are copied into one batch before they are hashed.
+            let wanted = bytes + bytes.max(count * ENTRY_BYTES);
+            if wanted > bytes_max || bytes > BATCH_BYTES_MAX || memory.try_resize(wanted).is_err() {
+                memory.resize(bytes);
+                let handed = stream::iter(batches).map(move |batch| {
+                    memory.shrink(batch_bytes(&batch));
+                    Ok(batch)
+                });
+                let rows = Box::pin(RecordBatchStreamAdapter::new(schema, handed.chain(input)));
+                return Ok(Self::new(Rows::Streamed(Arc::new(Mutex::new(Some(rows))), count), plan));
+            }
+        }
+        Ok(Self::new(Rows::Whole(concat_batches(&schema, &batches)?, Arc::new(memory)), plan))
+    }
+
+    /// A side without rows, for EXPLAIN.
+    pub(crate) fn not_run(plan: Plan, context: &TaskContext) -> Self {
+        let memory = MemoryConsumer::new("side of a join").register(context.memory_pool());
+        Self::new(Rows::Whole(RecordBatch::new_empty(plan.schema()), Arc::new(memory)), plan)
+    }
+
+    /// A plan that is ready to run, and that no rule may change again.
+    pub(crate) fn later(plan: Plan) -> Plan {
+        Arc::new(Self::new(Rows::Later(Arc::clone(&plan)), plan))
+    }
+
+    fn new(rows: Rows, plan: Plan) -> Self {
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(plan.schema()),
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Self { rows, plan: Some(plan), reason: "", properties: Arc::new(properties) }
+    }
+
+    /// Drops the plan, and with it the hash tables of its own joins.
+    pub(crate) fn without_plan(self) -> Self {
+        Self { plan: None, ..self }
+    }
+
+    pub(crate) fn because(self, reason: &'static str) -> Plan {
+        Arc::new(Self { reason, ..self })
+    }
+
+    /// All rows, if they fit into memory.
+    pub(crate) fn whole(&self) -> Option<&RecordBatch> {
+        if let Rows::Whole(rows, _) = &self.rows { Some(rows) } else { None }
+    }
+
+    /// The number of rows that were read so far.
+    pub(crate) fn rows(&self) -> usize {
+        match &self.rows {
+            Rows::Whole(rows, _) => rows.num_rows(),
+            Rows::Streamed(_, count) => *count,
+            Rows::Later(_) => 0,
+        }
+    }
+
+    #[must_use]
+    pub fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref()
+    }
+
+    pub(crate) fn reason(&self) -> &'static str {
+        self.reason
+    }
+}
+
+impl fmt::Debug for SideExec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl DisplayAs for SideExec {
+    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for SideExec {
+    operator_methods!(leaf);
+
+    fn name(&self) -> &'static str {
+        "SideExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn execute(&self, _partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        match &self.rows {
+            Rows::Later(plan) => execute_stream(Arc::clone(plan), context),
+            Rows::Whole(rows, memory) => {
+                memory.free();
+                Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::iter([Ok(rows.clone())]))))
+            }
+            Rows::Streamed(rows, _) => match rows.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                Some(rows) => Ok(rows),
+                None => resources_err!("the side of a join does not fit into memory"),
+            },
+        }
+    }
+}

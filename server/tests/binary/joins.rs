@@ -1,0 +1,120 @@
+//! Where joins run, what they read and send, and how they end. `random_queries` compares their rows with PostgreSQL's.
+
+use crate::common::{Cluster, Node, Sql};
+
+const FLEET: &str = "
+    SET timezone = 'UTC';
+    CREATE TABLE sites (id int PRIMARY KEY, region text);
+    CREATE TABLE devices (id int PRIMARY KEY, name text, site int);
+    CREATE TABLE readings (time timestamptz NOT NULL, device int, power int);
+    SELECT create_hypertable('readings', 'time', 'device', 4, chunk_time_interval => interval '1 day');
+    ALTER TABLE readings SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
+    INSERT INTO sites SELECT n, 'r' || n % 2 FROM generate_series(0, 9) n;
+    INSERT INTO devices SELECT n, 'd' || n, nullif(n % 10, 9) FROM generate_series(0, 109) n;
+    INSERT INTO readings SELECT timestamptz '2024-01-01' + n / 100 * interval '30 minutes', n % 100, n % 7
+        FROM generate_series(0, 19199) n";
+const BY_REGION: &str = "SELECT s.region, sum(r.power) FROM readings r JOIN devices d ON d.id = r.device \
+                         JOIN sites s ON s.id = d.site GROUP BY 1 ORDER BY 1";
+
+async fn create_fleet(sql: &Sql) {
+    sql.run(FLEET).await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('readings') c").await;
+}
+
+async fn plan(sql: &Sql, query: &str) -> String {
+    sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n")
+}
+
+/// The sum of the numbers before a word of a plan.
+pub fn total(plan: &str, word: &str) -> u64 {
+    let parts = plan.split([',', '\n', ':']);
+    parts.filter_map(|part| part.trim().strip_suffix(word)?.trim().parse::<u64>().ok()).sum()
+}
+
+#[tokio::test]
+async fn small_sides_restrict_scans_and_travel_to_the_shards() {
+    let mut cluster = Cluster::start(1, 3);
+    let sql = cluster.connect().await;
+    create_fleet(&sql).await;
+    let by_name = "SELECT sum(power) FROM readings r JOIN devices d ON d.id = r.device WHERE d.name = 'd77'";
+    let in_site = "SELECT count(*) FROM readings WHERE device IN (SELECT id FROM devices WHERE site = 7)";
+    let newest = "SELECT count(*) FROM readings WHERE time > (SELECT max(time) FROM readings) - interval '1 hour'";
+    let silent = "SELECT count(*) FROM devices d WHERE NOT EXISTS (SELECT FROM readings WHERE device = d.id)";
+    let nobody = "SELECT count(*) FROM readings r JOIN devices d ON d.id = r.device WHERE d.name = 'none'";
+    for (query, word, rows_max) in [
+        (by_name, "12 pruned", 3),
+        (in_site, "Placement: shards", 11 + 2 * 3),
+        (newest, "12 pruned", 2 * 2 * 3),
+        (silent, "Placement: access node", 210),
+        (nobody, "InitPlan", 0),
+        (BY_REGION, "Placement: shards", 120 + 2 * 4),
+    ] {
+        sql.run("SET meridian.enable_join_pushdown = off").await;
+        let (rows, unpushed) = (sql.rows(query).await, plan(&sql, query).await);
+        assert!(!unpushed.contains("Placement: shards"), "{unpushed}");
+        sql.run("SET meridian.enable_join_pushdown = on").await;
+        // The last of these runs takes its plan from the cache.
+        for _ in 0..3 {
+            assert_eq!(sql.rows(query).await, rows, "{query}");
+            let plan = plan(&sql, query).await;
+            assert!(plan.contains(word) && total(&plan, "rows returned") <= rows_max, "{query}\n{plan}");
+        }
+    }
+    assert!(plan(&sql, BY_REGION).await.contains("Bucket Scan"));
+
+    sql.run("BEGIN; INSERT INTO devices VALUES (200, 'own', 7); INSERT INTO readings VALUES (now(), 200, 5)").await;
+    assert_eq!(sql.one(in_site).await, "1921");
+    sql.run("ROLLBACK").await;
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn statistics_need_no_analyze_and_show_only_to_readers() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    create_fleet(&sql).await;
+    let site = "SELECT round(null_frac::numeric, 1), avg_width, n_distinct FROM pg_stats WHERE attname = 'site'";
+    assert_eq!(sql.one(site).await, "0.1|4|9");
+    let rows = "SELECT reltuples FROM pg_class WHERE relname = 'readings'";
+    assert_eq!(sql.one(rows).await, "19200");
+    assert!(sql.rows("EXPLAIN SELECT * FROM readings").await[0].contains(" rows=19200 "));
+    sql.run("INSERT INTO readings SELECT '2024-01-01', n, 0 FROM generate_series(1, 800) n; ANALYZE readings").await;
+    assert_eq!(sql.one(rows).await, "20000");
+
+    sql.run("ALTER FOREIGN DATA WRAPPER timescaledb_fdw OPTIONS (ADD reference_tables 'devices, sites')").await;
+    assert_eq!(sql.fail("ALTER FOREIGN DATA WRAPPER other OPTIONS (ADD a 'b')").await.0, "0A000");
+    sql.run("CREATE ROLE guest; GRANT SELECT ON sites TO guest; SET ROLE guest").await;
+    assert_eq!(sql.rows("SELECT DISTINCT tablename FROM pg_stats").await, ["sites"]);
+}
+
+#[tokio::test]
+async fn a_join_that_does_not_fit_spills() {
+    let node = Node::start_with(&["--set", "sql.memory=64MiB"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE a (k int, note text); CREATE TABLE b (k int, note text)").await;
+    sql.run("INSERT INTO a SELECT n, repeat('a', 200) || n FROM generate_series(1, 300000) n").await;
+    sql.run("INSERT INTO b SELECT n + 10, repeat('b', 200) || n FROM generate_series(1, 300000) n").await;
+    let query = "SELECT count(*), count(a.k), sum(length(a.note || b.note)) FROM a FULL JOIN b USING (k)";
+    assert_eq!(sql.one(query).await, "300010|300000|123373719");
+    let plan = plan(&sql, query).await;
+    assert!(plan.contains("do not fit into memory") && plan.contains("Bytes Spilled"), "{plan}");
+}
+
+#[tokio::test]
+async fn joins_have_their_rows_while_a_data_node_is_lost() {
+    let mut cluster = Cluster::start(1, 3);
+    let sql = cluster.connect().await;
+    sql.run("SET timescaledb.hypertable_replication_factor_default = 2").await;
+    create_fleet(&sql).await;
+    let rows = sql.rows(BY_REGION).await;
+    let asking = async {
+        for _ in 0..20 {
+            assert_eq!(sql.rows(BY_REGION).await, rows);
+        }
+    };
+    let killing = async {
+        tokio::time::sleep(std::time::Duration::from_millis(30)).await;
+        cluster.data[0].kill();
+    };
+    tokio::join!(asking, killing);
+}

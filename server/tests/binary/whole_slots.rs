@@ -1,0 +1,233 @@
+//! Groups, windows and joins on the space key, which shards finish: their rows beside PostgreSQL's, and their plans.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{Cluster, Node, Postgres, Sql, Twins};
+use crate::joins::total;
+
+const SCHEMA: &str = "
+    SET timezone = 'UTC';
+    CREATE TABLE r (time timestamptz NOT NULL, device int, v int, f float8, state text);
+    CREATE TABLE a (time timestamptz NOT NULL, device int, level int);
+    CREATE TABLE wide (time timestamptz NOT NULL, device bigint, v int);
+    CREATE TABLE finer (time timestamptz NOT NULL, device int);
+    CREATE TABLE p (device int, name text, since timestamptz)";
+const HYPERTABLES: &str = "
+    SELECT create_hypertable('r', 'time', 'device', 4, chunk_time_interval => interval '2 days');
+    SELECT create_hypertable('a', 'time', 'device', 4, chunk_time_interval => interval '30 days');
+    SELECT create_hypertable('wide', 'time', 'device', 4);
+    SELECT create_hypertable('finer', 'time', 'device', 5);
+    ALTER TABLE r SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
+    ALTER TABLE a SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')";
+/// No series has two rows with one time. Some devices are in only one of the tables, and some are NULL.
+const ROWS: &str = "
+    INSERT INTO r SELECT timestamptz '2024-01-01' + n / 10 * interval '1 hour', nullif(n % 10, 9),
+        nullif(n * n / 7 % 12, 11), n * 37 % 101 / 4.0, 's' || n / 3 % 3 FROM generate_series(0, 719) n WHERE n % 13 > 0;
+    INSERT INTO a SELECT timestamptz '2023-12-31 20:00' + n * interval '90 minutes', nullif(n * 5 % 12, 8), n % 4
+        FROM generate_series(0, 55) n;
+    INSERT INTO wide SELECT time, device, v FROM r WHERE v < 4;
+    INSERT INTO finer SELECT time, device FROM r WHERE v < 4;
+    INSERT INTO p SELECT nullif(n, 3), 'p' || n, timestamptz '2023-12-31 22:00' + nullif(n, 5) * interval '7 hours'
+        FROM generate_series(0, 11) n";
+const LATE_ROWS: &str = "
+    INSERT INTO r SELECT timestamptz '2024-01-01 00:30' + n * interval '5 hours', n % 9, n % 7, n, 's1'
+        FROM generate_series(0, 13) n";
+/// PostgreSQL has no `time_bucket`.
+const BUCKET: &str = "CREATE FUNCTION time_bucket(interval, timestamptz) RETURNS timestamptz LANGUAGE sql
+    AS $$ SELECT date_bin($1, $2, '2000-01-03') $$";
+const AROUND: &str = "SELECT a.level, sum(r.v) FROM a JOIN r ON r.device = a.device \
+                      AND r.time BETWEEN a.time - interval '90 minutes' AND a.time GROUP BY 1";
+
+async fn create(ours: Sql, postgres: &Postgres) -> Twins {
+    let twins = Twins { ours, theirs: postgres.connect().await };
+    tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
+    tokio::join!(twins.ours.run(HYPERTABLES), twins.theirs.run(BUCKET));
+    tokio::join!(twins.ours.run(ROWS), twins.theirs.run(ROWS));
+    twins
+}
+
+async fn plan(sql: &Sql, query: &str) -> String {
+    sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n")
+}
+
+/// Compares the rows of all queries. With `checks_plans` also their plans, which come from the cache by then.
+async fn check_all(twins: &Twins, checks_plans: bool) {
+    let mut wrong = Vec::new();
+    for line in include_str!("whole_slots.sql").lines().filter(|line| !line.starts_with("--")) {
+        let (query, words) = line.split_once(" -- ").unwrap_or((line, ""));
+        let (mut ours, mut theirs) = tokio::join!(twins.ours.rows(query), twins.theirs.rows(query));
+        if !query.rsplit(')').next().is_some_and(|end| end.contains("ORDER BY")) {
+            ours.sort();
+            theirs.sort();
+        }
+        if ours != theirs {
+            wrong.push(format!("{query}\n  Meridian:   {ours:?}\n  PostgreSQL: {theirs:?}"));
+        } else if checks_plans && !words.is_empty() {
+            let plan = plan(&twins.ours, query).await;
+            let holds = |word: &str| word.strip_prefix('!').map_or(plan.contains(word), |word| !plan.contains(word));
+            wrong.extend((!words.split(", ").all(holds)).then(|| format!("{line}\n{plan}")));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+async fn check_fresh_and_compressed(twins: &Twins) {
+    twins.ours.run("SET meridian.enable_plan_cache = off").await;
+    check_all(twins, true).await;
+    twins.compress().await;
+    twins.ours.run("SET meridian.enable_plan_cache = on").await;
+    check_all(twins, true).await;
+    // All leaves see the transaction's own rows.
+    tokio::join!(twins.ours.run("BEGIN"), twins.theirs.run("BEGIN"));
+    tokio::join!(twins.ours.run(LATE_ROWS), twins.theirs.run(LATE_ROWS));
+    check_all(twins, false).await;
+    tokio::join!(twins.ours.run("COMMIT"), twins.theirs.run("COMMIT"));
+}
+
+#[tokio::test]
+async fn one_node_finishes_slots_with_postgresqls_rows() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    let twins = create(node.connect().await, &postgres).await;
+    check_fresh_and_compressed(&twins).await;
+
+    // A chunk has the table's columns and slots, but only some of its rows.
+    let chunk = twins.ours.rows("SELECT show_chunks('r')").await.remove(0);
+    let joined = format!("SELECT count(*) FROM {chunk} x JOIN r y ON y.device = x.device AND y.time = x.time");
+    assert_eq!(twins.ours.one(&joined).await, twins.ours.one(&format!("SELECT count(device) FROM {chunk}")).await);
+
+    twins.ours.run("SET meridian.enable_leaves = off").await;
+    for line in include_str!("whole_slots.sql").lines().filter(|line| !line.starts_with("--")) {
+        let plan = twins.ours.rows(&format!("EXPLAIN {line}")).await.join("\n");
+        assert!(!["whole slots", "As-Of Join", "Series Join"].iter().any(|word| plan.contains(word)), "{line}\n{plan}");
+    }
+}
+
+#[tokio::test]
+async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
+    let (mut cluster, postgres) = (Cluster::start(1, 3), Postgres::start());
+    let twins = create(cluster.connect().await, &postgres).await;
+    check_fresh_and_compressed(&twins).await;
+    let as_of = "SELECT level, sum((SELECT v FROM r WHERE r.device = a.device AND r.time <= a.time \
+                 ORDER BY time DESC LIMIT 1)) FROM a GROUP BY 1";
+    let busiest = "SELECT device, time_bucket('2 hours', time), sum(v) FROM r GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 4";
+    for query in [AROUND, as_of, busiest] {
+        twins.ours.run(query).await;
+        twins.ours.run(query).await;
+        let plan = plan(&twins.ours, query).await;
+        assert!(plan.contains("Plan Cache: hit") && (1..=3 * 4).contains(&total(&plan, "rows returned")), "{plan}");
+    }
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
+    let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let twins = create(cluster.connect().await, &postgres).await;
+    assert!(plan(&twins.ours, AROUND).await.contains("series join"));
+    let chunk =
+        "SELECT chunk_name, data_nodes[1] FROM timescaledb_information.chunks WHERE hypertable_name = 'r' LIMIT 1";
+    let chunk = twins.ours.one(chunk).await;
+    let (chunk, from) = chunk.split_once('|').unwrap();
+    let to = if from == "dn1" { "dn2" } else { "dn1" };
+    twins.ours.run(&format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')")).await;
+    let plan = plan(&twins.ours, AROUND).await;
+    assert!(plan.contains("Series Join") && !plan.contains("series join"), "{plan}");
+    check_all(&twins, false).await;
+    cluster.assert_no_panic();
+}
+
+/// A hypertable `m` with rows for the numbers `n` up to `count`.
+async fn create_long(sql: &Sql, slots: u32, values: &str, count: u32) {
+    sql.run("CREATE TABLE m (time int NOT NULL, device int, note text)").await;
+    sql.run(&format!("SELECT create_hypertable('m', 'time', 'device', {slots}, chunk_time_interval => 1000000)")).await;
+    sql.run(&format!("INSERT INTO m SELECT {values} FROM generate_series(1, {count}) n")).await;
+}
+
+#[tokio::test]
+async fn a_shard_needs_the_memory_of_one_slot_and_else_leaves_the_work_to_the_gateway() {
+    let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB"]);
+    let sql = cluster.connect().await;
+    create_long(&sql, 64, "n, n % 500, repeat('x', 1000) || n", 20_000).await;
+    let groups = "SELECT device, note FROM m GROUP BY 1, 2 HAVING max(time) > 10";
+    let count = format!("SELECT count(*) FROM ({groups}) t");
+    let fitting = plan(&sql, &count).await;
+    assert!(fitting.contains("whole slots") && !fitting.contains("retries"), "{fitting}");
+
+    // One series has 12 MB.
+    sql.run("INSERT INTO m SELECT n, 7, repeat('y', 1000) || n FROM generate_series(1, 12000) n").await;
+    sql.run("CREATE TABLE o (time int NOT NULL, device int)").await;
+    sql.run("SELECT create_hypertable('o', 'time', 'device', 64, chunk_time_interval => 1000000)").await;
+    sql.run("INSERT INTO o SELECT n, 7 FROM generate_series(1, 12000) n").await;
+    let pairs = "SELECT count(*), max(right(note, 5)) FROM o JOIN m ON m.device = o.device AND m.time = o.time + 1";
+    for query in [&count, groups, pairs] {
+        let plan = plan(&sql, query).await;
+        assert!(plan.contains("whole slots") && total(&plan, "retries") == 1, "{plan}");
+    }
+    assert_eq!(sql.one(&count).await, "31980");
+    assert_eq!(sql.rows(groups).await.len(), 31_980);
+    assert_eq!(sql.one(pairs).await, "12023|yyyy9");
+
+    // A few look-ups keep only their partners of the series.
+    let nearest = "SELECT (SELECT right(note, 5) FROM m WHERE m.device = x.device AND m.time < x.time + 11900 \
+                   ORDER BY time DESC LIMIT 1) FROM m x WHERE device = 7 AND time IN (1, 99) ORDER BY 1";
+    let looked_up = plan(&sql, nearest).await;
+    assert!(looked_up.contains("as-of join") && !looked_up.contains("retries"), "{looked_up}");
+    assert_eq!(sql.rows(nearest).await, ["11900", "11998"]);
+}
+
+#[tokio::test]
+async fn a_long_series_streams_through_a_window_and_few_outer_rows_read_few_inner_ones() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    create_long(&sql, 2, "n, CASE WHEN n % 100 = 0 THEN n / 100 % 5 ELSE 2 END, repeat('x', 100)", 40_000).await;
+    let steps = "SELECT sum(time - before), max(n), max(length(note)) FROM (SELECT time, note, lag(time) OVER w AS before, \
+                 row_number() OVER w AS n FROM m WINDOW w AS (PARTITION BY device ORDER BY time)) t";
+    assert!(plan(&sql, steps).await.contains("window"));
+    assert_eq!(sql.one(steps).await, "197998|39680|100");
+
+    sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
+    sql.run("CREATE TABLE p (device int, at int); INSERT INTO p VALUES (1, 700), (3, 900)").await;
+    let nearest = "SELECT (SELECT time FROM m WHERE m.device = p.device AND time <= at ORDER BY time DESC LIMIT 1) \
+                   FROM p ORDER BY 1";
+    assert_eq!(sql.rows(nearest).await, ["600", "800"]);
+    let plan = plan(&sql, nearest).await;
+    assert_eq!(total(&plan, "rows returned"), 2 + 4, "{plan}");
+}
+
+#[tokio::test]
+async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
+    let cluster = Cluster::start(1, 1);
+    let (sql, other) = (cluster.connect().await, cluster.connect().await);
+    create_long(&sql, 2, "n, 1, NULL", 100_000).await;
+    let endless = "SELECT count(*) FROM m x JOIN m y ON y.device = x.device AND x.time + y.time < 0";
+    assert!(sql.rows(&format!("EXPLAIN {endless}")).await.join("\n").contains("series join"));
+    sql.run("SET statement_timeout = '2s'").await;
+    let writes = async {
+        let (started, mut count) = (Instant::now(), 0);
+        while started.elapsed() < Duration::from_millis(1500) {
+            other.run("INSERT INTO m VALUES (0, 1)").await;
+            count += 1;
+        }
+        count
+    };
+    let ((sqlstate, _), count) = tokio::join!(sql.fail(endless), writes);
+    assert!(sqlstate == "57014" && count > 2, "{sqlstate} after {count} writes");
+
+    // The join has ten billion pairs, so a shard that went on would never be idle.
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        let before = busy_ticks(&cluster.data[0]);
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        if busy_ticks(&cluster.data[0]) - before <= 2 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the data node still computes");
+    }
+}
+
+/// Hundredths of a second for which a node has used a core.
+fn busy_ticks(node: &Node) -> u64 {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.process_id())).unwrap();
+    stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+}
