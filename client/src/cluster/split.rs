@@ -115,13 +115,13 @@ fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
     Ok(times)
 }
 
-/// Midnight of a date. An infinite date gives the infinite time of the same sign.
+/// Midnight of a date. An infinite date, or one beyond all times, gives the infinite time of the same sign.
 #[must_use]
 pub fn date_time(days: i32) -> TimeUs {
     match days {
         i32::MIN => TimeUs::NEG_INFINITY,
         i32::MAX => TimeUs::INFINITY,
-        days => TimeUs(i64::from(days) * US_PER_DAY),
+        days => TimeUs(i64::from(days).saturating_mul(US_PER_DAY)),
     }
 }
 

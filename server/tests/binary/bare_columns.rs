@@ -169,3 +169,14 @@ async fn functions_of_repeating_texts_give_each_row_its_own_result() {
     let (ours, theirs) = twins.ask("SELECT jsonb_array_length(labels) FROM s").await;
     assert_eq!((ours.sqlstate(), theirs.sqlstate()), (Some("22023"), Some("22023")));
 }
+
+#[tokio::test]
+async fn dates_beyond_all_times_prune_nothing() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE m (day date NOT NULL); SELECT create_hypertable('m', 'day')").await;
+    sql.run("INSERT INTO m VALUES ('2024-01-01')").await;
+    for condition in ["day < 'infinity'", "day > '-infinity'", "day < '5000000-01-01'"] {
+        assert_eq!(sql.one(&format!("SELECT count(*) FROM m WHERE {condition}")).await, "1");
+    }
+}
