@@ -12,13 +12,12 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::execution_plan::SchedulingType;
 use datafusion::physical_plan::joins::PartitionMode;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
-use futures::StreamExt;
 
-use crate::broadcast::yield_now;
 use crate::join::{Expression, Join, Plan};
+use crate::leaf::PART_BATCH_ROWS;
 use crate::operator_methods;
+use crate::paced::PacedExec;
 
 #[derive(Debug)]
 pub struct BroadcastHashJoinExec {
@@ -32,7 +31,7 @@ pub struct BroadcastHashJoinExec {
 #[derive(Clone, Debug)]
 pub struct Broadcast {
     pub rows: RecordBatch,
-    /// Most output rows, or tries of the filter, for one right row. Known at the gateway only.
+    /// Most output rows, or tries of the filter, for one right row.
     pub partners_max: usize,
     /// The plan that computed the rows. Known at the gateway only.
     pub plan: Option<Plan>,
@@ -107,12 +106,11 @@ impl ExecutionPlan for BroadcastHashJoinExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = &self.side.rows;
         let left = MemorySourceConfig::try_new_exec(&[vec![rows.clone()]], rows.schema(), None)?;
-        let joined = self.join.over(left, Arc::clone(&self.input), PartitionMode::CollectLeft)?;
-        // One input batch may give many output batches, and the shard has writes to serve between them.
-        let joined = joined.execute(partition, context)?.then(async |batch| {
-            yield_now().await;
-            batch
-        });
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), joined)))
+        // The join tries all pairs of a batch at once, and the shard has writes to serve and cancels to notice.
+        let input = match self.side.partners_max {
+            0 | 1 => Arc::clone(&self.input),
+            partners => Arc::new(PacedExec(Arc::clone(&self.input), PART_BATCH_ROWS.div_ceil(partners))),
+        };
+        self.join.over(left, input, PartitionMode::CollectLeft)?.execute(partition, context)
     }
 }

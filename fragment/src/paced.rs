@@ -43,13 +43,14 @@ fn with_pauses(plan: Plan) -> Result<Transformed<Plan>> {
     let node = &plan.data;
     let holds_rows = node.is::<SortExec>() || node.is::<AggregateExec>() || node.is::<GapFillExec>();
     if is_of_leaf || holds_rows || is_window(node.as_ref()) {
-        return Ok(Transformed::yes(Arc::new(PacedExec(by_series(plan.data)))));
+        return Ok(Transformed::yes(Arc::new(PacedExec(by_series(plan.data), PART_BATCH_ROWS))));
     }
     Ok(plan)
 }
 
+/// An operator, and the most rows of a piece of its result.
 #[derive(Debug)]
-struct PacedExec(Plan);
+pub(crate) struct PacedExec(pub Plan, pub usize);
 
 impl DisplayAs for PacedExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,12 +75,13 @@ impl ExecutionPlan for PacedExec {
 
     fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
         let [input] = children.as_slice() else { return internal_err!("pauses are made for one input") };
-        Ok(Arc::new(Self(Arc::clone(input))))
+        Ok(Arc::new(Self(Arc::clone(input), self.1)))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = self.0.execute(partition, Arc::clone(&context))?;
-        let rows = rows.map_ok(|batch| pieces(batch, PART_BATCH_ROWS)).try_flatten().and_then(move |batch| {
+        let piece_rows = self.1;
+        let rows = rows.map_ok(move |batch| pieces(batch, piece_rows)).try_flatten().and_then(move |batch| {
             let paused = pause(&context);
             async move { paused.await.map(|()| batch) }
         });

@@ -38,6 +38,8 @@ struct HashJoin {
     nulls_equal: bool,
     #[prost(uint64, optional, tag = "9")]
     null_aware_keys: Option<u64>,
+    #[prost(uint64, tag = "10")]
+    partners_max: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -85,6 +87,7 @@ pub(super) fn encode(
         projection: join.projection.as_ref().map(projection),
         nulls_equal: join.nulls_equal,
         null_aware_keys: join.null_aware_keys.map(|keys| keys as u64),
+        partners_max: node.side().partners_max as u64,
     };
     bytes.push(KIND);
     message.encode(bytes).map_err(invalid)
@@ -121,5 +124,9 @@ pub(super) fn decode(
         null_aware_keys: message.null_aware_keys.map(|keys| keys as usize),
     };
     let rows = decode_rows(&message.rows, &left).map_err(invalid)?;
-    BroadcastHashJoinExec::try_new(Broadcast { partners_max: rows.num_rows(), rows, plan: None }, join, input.clone())
+    BroadcastHashJoinExec::try_new(
+        Broadcast { partners_max: message.partners_max as usize, rows, plan: None },
+        join,
+        input.clone(),
+    )
 }

@@ -1,5 +1,7 @@
 //! Where joins run, what they read and send, and how they end. `random_queries` compares their rows with PostgreSQL's.
 
+use futures::FutureExt;
+
 use crate::common::{Cluster, Node, Sql};
 
 const FLEET: &str = "
@@ -117,4 +119,26 @@ async fn joins_have_their_rows_while_a_data_node_is_lost() {
         cluster.data[0].kill();
     };
     tokio::join!(asking, killing);
+}
+
+#[tokio::test]
+async fn a_costly_broadcast_join_lets_writes_pass() {
+    let node = Node::start_with(&["--shards", "1"]);
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE long AS SELECT md5(n::text) AS a FROM generate_series(1, 200000) n").await;
+    sql.run("CREATE TABLE short AS SELECT n::text AS b FROM generate_series(1, 250) n").await;
+    let costly = "SELECT count(*) FROM long JOIN short ON md5(md5(a || b)) = 'none'";
+    assert!(sql.rows(&format!("EXPLAIN {costly}")).await.join("\n").contains("Placement: shards"));
+    sql.run("SET statement_timeout = '3s'").await;
+    let has_ended = std::cell::Cell::new(false);
+    let writes = async {
+        let mut count = 0;
+        while !has_ended.get() {
+            other.run("INSERT INTO long VALUES ('')").await;
+            count += 1;
+        }
+        count
+    };
+    let ((sqlstate, _), count) = tokio::join!(sql.fail(costly).inspect(|_| has_ended.set(true)), writes);
+    assert!(sqlstate == "57014" && count > 4, "{sqlstate} after {count} writes");
 }

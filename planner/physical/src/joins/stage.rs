@@ -50,8 +50,8 @@ const BROADCAST_ROWS_MAX: usize = 100_000;
 const BROADCAST_BYTES_MAX: usize = 8 << 20;
 /// Rows of a side that are broadcast whatever the other side has.
 const FEW_ROWS: usize = 1024;
-/// Most rows that the joins of a fragment make, or try, for one row of the table. A shard notices a cancel only
-/// between two batches of the table.
+/// Most rows that the joins of a fragment make, or try, for one row of the table. More work than that is kept away from
+/// the cores that serve writes.
 const PARTNERS_MAX: usize = 256;
 /// Rows up to which handing them to other threads costs more than it saves.
 const ONE_THREAD_ROWS_MAX: f64 = 10_000.0;
