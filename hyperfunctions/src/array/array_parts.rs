@@ -173,7 +173,17 @@ impl ScalarUDFImpl for PartFunction {
     }
 }
 
+/// Splits off the keys by which the first two arguments are compared. They are the last two, if there are any.
+fn without_keys<T>(kind: Kind, arguments: &[T]) -> (&[T], Option<&[T; 2]>) {
+    let own_max = if matches!(kind, Kind::Position | Kind::Range | Kind::Replace) { 3 } else { 2 };
+    let split = arguments.split_last_chunk().filter(|_| arguments.len() > own_max);
+    split.map_or((arguments, None), |(own, keys)| (own, Some(keys)))
+}
+
 fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
+    if let (own, Some(keys)) = without_keys(kind, types) {
+        return Some([coerce(kind, own)?, keys.to_vec()].concat());
+    }
     let DataType::List(item) = types.first()? else { return None };
     let is_integer = |data_type: &DataType| data_type.is_integer() || data_type.is_null();
     let list = || types[0].clone();
@@ -208,20 +218,23 @@ fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
 }
 
 fn run(kind: Kind, columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (columns, keys) = without_keys(kind, columns);
     let Some(lists) = columns.first().and_then(|column| column.as_list_opt::<i32>()) else {
         return internal_err!("an array was expected");
     };
+    let (searched, wanted) =
+        keys.map_or((lists, &columns[columns.len().min(2) - 1]), |[all, one]| (all.as_list(), one));
     match (kind, &columns[1..]) {
         (Kind::Subscript, [places]) => subscripts(lists, places),
         (Kind::Range, [from, to]) => ranges(lists, from, to),
         (Kind::Trim, [counts]) => trimmed(lists, counts),
         (Kind::Places, []) => Ok(cast(&places(lists, None)?, &list_of(DataType::Int64))?),
         (Kind::Subscripts, [dimensions]) => places(lists, Some(dimensions)),
-        (Kind::Contains | Kind::Overlaps, [others]) => compared(lists, others, kind == Kind::Contains),
-        (Kind::Position, [values, starts @ ..]) => positions_of_first(lists, values, starts.first()),
-        (Kind::Positions, [values]) => positions(lists, values),
-        (Kind::Remove, [values]) => removed(lists, values),
-        (Kind::Replace, [values, replacements]) => replaced(lists, values, replacements),
+        (Kind::Contains | Kind::Overlaps, [_]) => compared(searched, wanted, kind == Kind::Contains),
+        (Kind::Position, [_, starts @ ..]) => positions_of_first(searched, wanted, starts.first()),
+        (Kind::Positions, [_]) => positions(searched, wanted),
+        (Kind::Remove, [_]) => removed(lists, &matcher(lists, searched, wanted)?),
+        (Kind::Replace, [_, replacements]) => replaced(lists, &matcher(lists, searched, wanted)?, replacements),
         _ => internal_err!("{kind:?} of {} arguments", columns.len()),
     }
 }
@@ -368,17 +381,22 @@ fn positions(lists: &ListArray, values: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new(found.finish()))
 }
 
-fn removed(lists: &ListArray, values: &ArrayRef) -> Result<ArrayRef> {
-    let compare = comparator(lists.values(), values)?;
+/// Tells whether an element of `lists` is the wanted one of its row. `searched` has the keys of the elements.
+fn matcher(lists: &ListArray, searched: &ListArray, wanted: &ArrayRef) -> Result<impl Fn(usize, usize) -> bool> {
+    let compare = comparator(searched.values(), wanted)?;
+    let start = |of: &ListArray, row: usize| of.value_offsets()[row] as usize;
+    Ok(move |element, row| compare(element - start(lists, row) + start(searched, row), row).is_eq())
+}
+
+fn removed(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool) -> Result<ArrayRef> {
     chosen(lists, |row| {
-        let kept = || elements_of(lists, row).filter(|element| compare(*element, row).is_ne()).collect();
+        let kept = || elements_of(lists, row).filter(|element| !is_wanted(*element, row)).collect();
         Ok(lists.is_valid(row).then(kept))
     })
 }
 
-fn replaced(lists: &ListArray, values: &ArrayRef, replacements: &ArrayRef) -> Result<ArrayRef> {
-    let compare = comparator(lists.values(), values)?;
-    let place = |row: usize, element: usize| if compare(element, row).is_eq() { (1, row) } else { (0, element) };
+fn replaced(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool, replacements: &ArrayRef) -> Result<ArrayRef> {
+    let place = |row: usize, element: usize| if is_wanted(element, row) { (1, row) } else { (0, element) };
     let places: Vec<(usize, usize)> = (0..lists.len())
         .flat_map(|row| elements_of(lists, row).map(move |element| (row, element)))
         .map(|(row, element)| place(row, element))

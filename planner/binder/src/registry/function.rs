@@ -104,6 +104,9 @@ pub enum Implementation {
     Zoned(&'static str),
     /// A kernel that returns its values, or its set as an array, in text form.
     Textual(&'static str),
+    /// A kernel that compares its second argument with the elements of its first. It gets their keys after its own
+    /// arguments, if equal values of their type may differ.
+    Keyed(&'static str),
     /// SQL over `$1`, `$2` and so on. For a set it gives an array, or a row of one array for each column.
     Sql(&'static str, OnceLock<Box<ast::Expr>>),
     /// A query over `$1`, `$2` and so on.
@@ -180,9 +183,12 @@ impl PartialEq for Function {
 impl fmt::Debug for Implementation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kernel(text) | Self::Zoned(text) | Self::Textual(text) | Self::Sql(text, _) | Self::Query(text) => {
-                f.write_str(text)
-            }
+            Self::Kernel(text)
+            | Self::Keyed(text)
+            | Self::Zoned(text)
+            | Self::Textual(text)
+            | Self::Sql(text, _)
+            | Self::Query(text) => f.write_str(text),
             Self::Compare(comparison) => comparison.fmt(f),
             Self::Special(special) => special.fmt(f),
             Self::Routine(_) => f.write_str("routine"),

@@ -11,8 +11,8 @@
 //! - A result is `[setof] type`, `[setof] (name type, ...)`, or `setof name:type`.
 //! - `for T in ...` repeats the line with each type for `T`. There may be a second variable.
 //! - The flags are `stable`, `volatile`, `effects`, `aggregate`, `ordered`, `window`, `procedure` and `extension`.
-//! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `sql ...`, `query ...`, `compare`, or
-//!   `@Special`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
+//! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `keyed name`, `sql ...`, `query ...`, `compare`,
+//!   or `@Special`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
 //!   returns an array, and a set of rows may have one kernel for each column.
 //!
 //! The tables are a part of the program, so a wrong line is a panic, which every test meets.
@@ -114,6 +114,7 @@ fn implementation(text: &'static str, name: &'static str) -> Option<Implementati
     let named = |kernel: &'static str| if kernel == "*" { name } else { kernel };
     Some(match text.split_once(' ') {
         Some(("zoned", kernel)) => Implementation::Zoned(named(kernel)),
+        Some(("keyed", kernel)) => Implementation::Keyed(named(kernel)),
         Some(("textual", kernel)) => Implementation::Textual(named(kernel)),
         Some(("sql", sql)) => Implementation::Sql(sql, OnceLock::new()),
         Some(("query", sql)) => Implementation::Query(sql),

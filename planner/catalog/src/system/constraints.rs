@@ -141,7 +141,7 @@ impl Held<'_> {
             ConstraintKind::Key(key) if key.is_primary => format!("PRIMARY KEY ({columns})"),
             ConstraintKind::Key(key) if key.nulls_equal => format!("UNIQUE NULLS NOT DISTINCT ({columns})"),
             ConstraintKind::Key(_) => format!("UNIQUE ({columns})"),
-            ConstraintKind::Check(text) => format!("CHECK (({text}))"),
+            ConstraintKind::Check(text) => format!("CHECK (({}))", catalog.with_short_type_names(text)),
             ConstraintKind::Foreign(foreign) => {
                 let other = self.other(foreign.table)?;
                 let referred: Vec<_> =

@@ -175,6 +175,9 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
             let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
             defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
         }
+        for default in row.columns.iter_mut().filter_map(|column| column.default.as_mut()) {
+            *default = catalog.with_short_type_names(default);
+        }
         row.rows = catalog.surveyor.statistics.of(&table).map(|known| known.rows.round() as i64);
         row.has_triggers =
             catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();

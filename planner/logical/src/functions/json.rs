@@ -13,14 +13,15 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::properties::Properties;
-use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_pgtypes::{ColumnBuilder, DateStyle, Encoder, Format};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
 
 /// A value of `sql_type` as a `result`, which is jsonb or json.
 pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &Arc<Format>) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::from(ToJson { sql_type, result, format: Arc::clone(format), signature }).call(vec![value])
+    let format = Arc::new(Format { date_style: DateStyle::default(), ..Format::clone(format) });
+    ScalarUDF::from(ToJson { sql_type, result, format, signature }).call(vec![value])
 }
 
 #[derive(Debug)]

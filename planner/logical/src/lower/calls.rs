@@ -12,6 +12,7 @@ use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{Field, Type};
 use meridian_planner_syntax::calls::hidden_name;
 
+use super::keys::Use;
 use super::keys::operator_of;
 use super::numbers::merged;
 use super::texts::padded;
@@ -60,6 +61,17 @@ impl Lowering<'_> {
                 self.kernel(name, values)?
             }
             Implementation::Kernel(name) => self.kernel(name, values)?,
+            Implementation::Keyed(name) => {
+                if matches!(
+                    call.arguments[0].of.innermost(),
+                    Type::Float4 | Type::Float8 | Type::Interval | Type::Jsonb | Type::Packed(_) | Type::Record(_)
+                ) {
+                    for at in 0..2 {
+                        values.push(self.key(values[at].clone(), &call.arguments[at].of, Use::Part)?);
+                    }
+                }
+                self.kernel(name, values)?
+            }
             Implementation::Zoned(name) => {
                 values.extend(self.statement.environment.zone().map(Value::constant));
                 self.kernel(name, values)?

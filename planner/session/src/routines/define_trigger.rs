@@ -49,7 +49,10 @@ impl Session {
         }
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
-        trigger.condition.iter_mut().for_each(|text| qualify_calls(catalog, text));
+        if let Some(text) = &mut trigger.condition {
+            qualify_calls(catalog, text);
+            *text = catalog.with_type_paths(text);
+        }
         self.check_condition(&trigger, &table, catalog).await?;
         self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {

@@ -21,7 +21,10 @@ use crate::session::Session;
 
 impl Session {
     pub(crate) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        expressions_of(table).for_each(|text| qualify_calls(catalog, text));
+        for text in expressions_of(table) {
+            qualify_calls(catalog, text);
+            *text = catalog.with_type_paths(text);
+        }
     }
 
     /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.

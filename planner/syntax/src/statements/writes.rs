@@ -1,10 +1,12 @@
 //! Parses statements that write rows. Parts of a statement that write or lock become steps, which run before it.
 
 use std::borrow::Cow;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 
 use super::assignments::{Destination, whole_columns};
@@ -64,6 +66,15 @@ pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         tokens.to_mut().drain(at..at + 3);
     }
+    // It knows a join as the source of a MERGE only in parentheses.
+    if (cursor.is_word("merge") || cursor.is_word("with"))
+        && let Some(join) = joined_source(&tokens)
+    {
+        let beside = |token, at: usize| TokenWithSpan::new(token, tokens[at].span);
+        let (open, close) = (beside(Token::LParen, join.start), beside(Token::RParen, join.end - 1));
+        tokens.to_mut().insert(join.end, close);
+        tokens.to_mut().insert(join.start, open);
+    }
     let mut statement = with_steps(parse_sql(cursor.text, &tokens)?)?;
     match &mut statement {
         Statement::Insert(insert) => Arc::make_mut(insert).overrides = overriding.is_some(),
@@ -73,6 +84,21 @@ pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         _ => {}
     }
     Ok(statement)
+}
+
+/// The tokens between USING and the last ON of a MERGE, if they are a join.
+fn joined_source(tokens: &[TokenWithSpan]) -> Option<Range<usize>> {
+    let mut depth = 0;
+    let outermost = tokens.iter().enumerate().filter_map(|(at, token)| {
+        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        if let (0, Token::Word(word)) = (depth, &token.token) { Some((at, word.keyword)) } else { None }
+    });
+    let mut words =
+        outermost.skip_while(|(_, word)| *word != Keyword::MERGE).skip_while(|(_, word)| *word != Keyword::USING);
+    let start = words.next()?.0 + 1;
+    let words: Vec<_> = words.take_while(|(_, word)| *word != Keyword::WHEN).collect();
+    let (end, _) = *words.iter().rfind(|(_, word)| *word == Keyword::ON)?;
+    words.iter().any(|(at, word)| *word == Keyword::JOIN && *at < end).then_some(start..end)
 }
 
 /// Whether a query or one of its parts writes or locks rows.

@@ -81,7 +81,7 @@ impl Upsert {
         catalog: &StatementCatalog,
         parameters: &[ScalarValue],
     ) -> Result<Self, SqlError> {
-        let arbiters = arbiters(table, &conflict.target, &session.planning(catalog))?;
+        let arbiters = arbiters(table, &conflict.target, &session.planning(catalog), catalog)?;
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, update: None }) };
         check_updatable(table, &update.values)?;
         let (given, update) = (
@@ -228,7 +228,12 @@ pub(crate) fn learn_types(
     Ok(())
 }
 
-fn arbiters(table: &Table, target: &ConflictTarget, planning: &Planning) -> Result<Vec<String>, SqlError> {
+fn arbiters(
+    table: &Table,
+    target: &ConflictTarget,
+    planning: &Planning,
+    catalog: &StatementCatalog,
+) -> Result<Vec<String>, SqlError> {
     match target {
         ConflictTarget::Any => Ok(keys_of(table).map(|(constraint, _)| constraint.name.clone()).collect()),
         ConflictTarget::Constraint(name) => {
@@ -240,9 +245,11 @@ fn arbiters(table: &Table, target: &ConflictTarget, planning: &Planning) -> Resu
             Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
         }
         ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()).or_else(|missing| {
-            // A key is stored with its times as its own session has read them.
+            // A key is stored with its times and types as its own session has read them.
             let to = Assignment::to(Clause::Argument, &[]);
-            let fixed = |text: &String| planning.value_with_fixed_times(text, table, to).map_err(|_| missing.clone());
+            let fixed = |text: &String| {
+                planning.value_with_fixed_times(&catalog.with_type_paths(text), table, to).map_err(|_| missing.clone())
+            };
             let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
             inferred(table, &parts, condition.as_ref().map(fixed).transpose()?.as_deref())
         }),
