@@ -1,5 +1,7 @@
 -- Stored expressions keep their types under any search path.
 CREATE SCHEMA rounder;
+CREATE SCHEMA ledger;
+SET search_path = ledger;
 CREATE DOMAIN amount AS numeric(10,2);
 CREATE DOMAIN rounder.amount AS numeric(10,0);
 CREATE TYPE side AS ENUM ('left', 'right', 'none');
@@ -8,9 +10,9 @@ CREATE TABLE paid (a numeric, s side DEFAULT 'left'::side CHECK (s <> 'none'::si
 CREATE UNIQUE INDEX ON paid (a) WHERE s = 'left'::side;
 SELECT column_default FROM information_schema.columns WHERE table_name = 'paid' AND column_name = 's';
 SET search_path = rounder;
-INSERT INTO public.paid (a) VALUES (1.55) RETURNING *;
+INSERT INTO ledger.paid (a) VALUES (1.55) RETURNING *;
 SELECT column_default FROM information_schema.columns WHERE table_name = 'paid' AND column_name = 's';
-RESET search_path;
+SET search_path = ledger;
 INSERT INTO paid (a) VALUES (1.55) ON CONFLICT (a) WHERE s = 'left'::side DO NOTHING;
 
 -- JSON has one form of dates.
