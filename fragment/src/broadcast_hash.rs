@@ -19,6 +19,9 @@ use crate::leaf::PART_BATCH_ROWS;
 use crate::operator_methods;
 use crate::paced::PacedExec;
 
+/// Pairs that a filter tests between two pauses. A write needs dozens of these pauses.
+const TESTED_PAIRS_MAX: usize = 512;
+
 #[derive(Debug)]
 pub struct BroadcastHashJoinExec {
     side: Broadcast,
@@ -107,9 +110,10 @@ impl ExecutionPlan for BroadcastHashJoinExec {
         let rows = &self.side.rows;
         let left = MemorySourceConfig::try_new_exec(&[vec![rows.clone()]], rows.schema(), None)?;
         // The join tries all pairs of a batch at once, and the shard has writes to serve and cancels to notice.
+        let pairs_max = if self.join.filter.is_some() { TESTED_PAIRS_MAX } else { PART_BATCH_ROWS };
         let input = match self.side.partners_max {
             0 | 1 => Arc::clone(&self.input),
-            partners => Arc::new(PacedExec(Arc::clone(&self.input), PART_BATCH_ROWS.div_ceil(partners))),
+            partners => Arc::new(PacedExec(Arc::clone(&self.input), pairs_max.div_ceil(partners))),
         };
         self.join.over(left, input, PartitionMode::CollectLeft)?.execute(partition, context)
     }
