@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Schema};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
+use meridian_fragment::{ChunkScanExec, finishes_slots, leaves_of};
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, TableKind};
 
@@ -29,6 +30,12 @@ const SHORT_ROWS_MAX: usize = 10_000;
 pub fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
     if let Some(staged) = plan.downcast_ref::<StagedExec>() {
         return texts_of(staged.plan().as_ref());
+    }
+    // The gateway finishes the slots that do not fit a shard.
+    if let Some(scan) = plan.downcast_ref::<RemoteScanExec>().filter(|scan| finishes_slots(scan.fragment())) {
+        let is_long =
+            |leaf: &ChunkScanExec| scan.table_of(leaf).is_some_and(|table| has_long_texts(table, &leaf.schema()));
+        return if leaves_of(scan.fragment()).into_iter().any(is_long) { Texts::Long } else { Texts::None };
     }
     let children = plan.children();
     let is_text = |child: &&Arc<dyn ExecutionPlan>| has_texts(&child.schema());
@@ -62,13 +69,13 @@ fn is_text(data_type: &DataType) -> bool {
 /// Whether the plan reads texts of a hypertable other than the names of its series.
 fn reads_long_texts(plan: &dyn ExecutionPlan) -> bool {
     match plan.downcast_ref::<RemoteScanExec>() {
-        Some(scan) => {
-            let schema = scan.schema();
-            let texts = schema.fields().iter().filter(|field| is_text(field.data_type()));
-            texts.into_iter().any(|field| !names_series(scan.table(), field.name()))
-        }
+        Some(scan) => has_long_texts(scan.table(), &scan.schema()),
         None => plan.children().into_iter().any(|child| reads_long_texts(child.as_ref())),
     }
+}
+
+fn has_long_texts(table: &Table, columns: &Schema) -> bool {
+    columns.fields().iter().any(|field| is_text(field.data_type()) && !names_series(table, field.name()))
 }
 
 /// Whether a column has short texts, because it identifies series or belongs to a reference table. Reference tables are
