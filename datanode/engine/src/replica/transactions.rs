@@ -201,7 +201,7 @@ impl Replica {
     }
 
     /// From now on nothing commits at or below the snapshot (R4). The reader waits for pending records that already do
-    /// (R5). A follower that has acknowledged as much as the primary has by then can serve the snapshot, too (R23).
+    /// (R5).
     pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<Step<()>, Refusal> {
         self.check(epoch)?;
         self.check_history(snapshot)?;
