@@ -25,6 +25,11 @@ impl Session {
             qualify_calls(catalog, text);
             *text = catalog.with_type_paths(text);
         }
+        for constraint in &mut table.constraints {
+            if let ConstraintKind::Key(key) = &mut constraint.kind {
+                key.parts.iter_mut().chain(&mut key.condition).for_each(|text| *text = catalog.with_type_paths(text));
+            }
+        }
     }
 
     /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.
