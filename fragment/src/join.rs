@@ -1,4 +1,4 @@
-//! What a join computes, apart from its inputs and from the operator that runs it.
+//! `Join` describes a join apart from its inputs and from the operator that runs it.
 
 use std::sync::Arc;
 

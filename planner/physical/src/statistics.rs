@@ -1,4 +1,4 @@
-//! What a gateway knows about the rows of tables. Statistics only choose between plans, so they may be old or missing.
+//! The statistics of tables at a gateway. They only choose between plans, so they may be old or missing.
 
 use crate::prune::bounds;
 use std::collections::HashMap;

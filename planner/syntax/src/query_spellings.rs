@@ -81,7 +81,7 @@ fn replace(tokens: &mut Vec<TokenWithSpan>, old: std::ops::Range<usize>, new: im
 }
 
 /// The positions among `places` that lie outside of inner parentheses and brackets, up to the end of the outer ones.
-/// Of each inner pair, the first that is met is included.
+/// The places outside of inner brackets, up to the end of their level. The first bracket of each pair is included.
 fn outermost(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, is_backward: bool) -> Vec<usize> {
     let (mut depth, mut found) = (0, Vec::new());
     for at in places {

@@ -62,7 +62,7 @@ fn from_environment(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number")))
 }
 
-/// What became of the trials of one family.
+/// The numbers of trials of one family, by their outcome.
 #[derive(Default)]
 struct Counts {
     alike: usize,

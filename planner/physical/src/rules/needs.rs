@@ -1,4 +1,4 @@
-//! What the operators above a part of a plan rely on. DataFusion has fitted orders and partitions to one another before
+//! `Needs` are the order and partitions that operators rely on. DataFusion has fitted these to one another before
 //! our rules run, so a rule that replaces a part must give back those that are needed.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a server answers to a trial, and how two answers differ.
+//! The answers of two servers to a trial, and their difference.
 
 use std::fmt;
 
@@ -94,7 +94,7 @@ async fn lines(sql: &Sql, trial: &Trial) -> Result<Vec<String>, tokio_postgres::
     Ok(lines)
 }
 
-/// Of equal numbers such as 1.5 and 1.50, or 0 and -0, a group or DISTINCT may keep either.
+/// A cell in one spelling for equal numbers, since a group or DISTINCT may keep 1.5 or 1.50, and 0 or -0.
 fn comparable(cell: Option<&str>) -> &str {
     match cell {
         None => "NULL",
@@ -115,7 +115,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// What differences of one cause have in common: the start of an error, up to the first name or number.
+    /// The symptom is shared by differences of one cause: the start of an error, up to the first name or number.
     pub fn symptom(&self) -> String {
         match (&self.expected, &self.seen) {
             (_, Answer::Error { state, message }) => {
