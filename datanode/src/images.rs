@@ -5,6 +5,7 @@ mod reports;
 mod capture;
 mod load;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -22,13 +23,15 @@ use crate::service::{Inner, Service};
 pub struct ImagesService {
     service: Arc<Inner>,
     locations: Locations,
+    /// The node's own folder.
+    directory: PathBuf,
 }
 
 type Answer = Result<Response<BoxStream<'static, Result<wire::ImageReport, Status>>>, Status>;
 
 impl ImagesService {
-    pub(crate) fn new(service: &Service, locations: Locations) -> Self {
-        Self { service: Arc::clone(&service.0), locations }
+    pub(crate) fn new(service: &Service, locations: Locations, directory: PathBuf) -> Self {
+        Self { service: Arc::clone(&service.0), locations, directory }
     }
 }
 
@@ -41,6 +44,8 @@ impl Images for ImagesService {
         let request = request.into_inner();
         check_wire_version(request.wire_version)?;
         let (service, store) = (Arc::clone(&self.service), self.locations.open(meridian_store::Url::Backup).await?);
+        let roles = Arc::clone(&service.roles);
+        let store = store.beside(self.directory.clone(), Arc::new(move || roles.writes.is_busy())).await;
         Ok(Response::new(Reports::of(|reports| capture::run(service, store, request, reports).boxed())))
     }
 

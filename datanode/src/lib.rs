@@ -25,6 +25,7 @@ mod seen;
 mod stored_view;
 mod recovery;
 mod lineage;
+mod write_clock;
 mod replica_roles;
 mod floor;
 mod replication;

@@ -111,6 +111,7 @@ pub enum DataNodeError {
 /// A running data node.
 pub struct DataNode {
     identity: Identity,
+    directory: PathBuf,
     service: Service,
     /// The service for callers in this process. They have weak references to it.
     local: Arc<dyn LocalDataNode>,
@@ -188,7 +189,7 @@ impl DataNode {
             cluster_id,
             cluster: cluster.clone(),
             heartbeat,
-            directory,
+            directory: directory.clone(),
             sweep: report_sweep,
             roles: Arc::clone(&roles),
             replication: Arc::clone(&replication),
@@ -212,6 +213,7 @@ impl DataNode {
         let local = Arc::new(service.clone());
         Ok(Self {
             identity,
+            directory,
             service,
             local,
             shards,
@@ -255,7 +257,8 @@ impl DataNode {
     /// The tonic service for backups and restores.
     #[must_use]
     pub fn images_service(&self, locations: Locations) -> ImagesServer<ImagesService> {
-        ImagesServer::new(ImagesService::new(&self.service, locations)).max_decoding_message_size(MESSAGE_BYTES_MAX)
+        ImagesServer::new(ImagesService::new(&self.service, locations, self.directory.clone()))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The service for callers in this process.

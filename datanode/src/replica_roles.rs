@@ -22,6 +22,7 @@ use crate::gates::Gates;
 use crate::locks::Locks;
 use crate::readers::Readers;
 use crate::request::ChunkRef;
+use crate::write_clock::WriteClock;
 
 /// Longest wait for a view as new as the one behind a request.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
@@ -53,6 +54,7 @@ pub struct ReplicaRoles {
     pub gates: Arc<Gates>,
     pub locks: Arc<Locks>,
     pub readers: Readers,
+    pub writes: WriteClock,
     due: Arc<Due>,
 }
 
@@ -112,6 +114,7 @@ impl ReplicaRoles {
             gates: Arc::default(),
             locks: Arc::default(),
             readers: Readers::default(),
+            writes: WriteClock::start(),
             due: Arc::default(),
         }
     }

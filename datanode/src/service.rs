@@ -114,6 +114,7 @@ impl Service {
 
 impl Inner {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
+        self.roles.writes.note_write();
         let (mut write, mut floor) = (call.write, call.floor);
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
         let local = self.local_chunk(call.version, chunk).await?;

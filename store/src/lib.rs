@@ -6,6 +6,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+mod shared_disk;
 mod store;
 mod location;
 mod objects;

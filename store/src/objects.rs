@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join;
@@ -17,6 +18,8 @@ use crate::store::{Store, failure};
 
 /// Bytes of one request. S3 takes 10,000 parts of at least 5 MiB, which makes 80 GiB an object.
 const PART_BYTES: usize = 8 << 20;
+/// The same on a shared disk, where a large part would make the shard read the next one in a burst.
+const SHARED_PART_BYTES: usize = 1 << 20;
 const NAME_BYTES: usize = 16;
 
 /// An object that is being written. It does not exist before [`Upload::finish`].
@@ -102,12 +105,13 @@ impl Inventory {
 
 impl Upload {
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), Refusal> {
+        let part_bytes = if self.store.shared_disk.is_some() { SHARED_PART_BYTES } else { PART_BYTES };
         while !bytes.is_empty() {
             // Some servers demand parts of equal size.
-            if self.waiting_bytes == PART_BYTES {
+            if self.waiting_bytes == part_bytes {
                 self.send_part().await?;
             }
-            let taken = bytes.split_to(bytes.len().min(PART_BYTES - self.waiting_bytes));
+            let taken = bytes.split_to(bytes.len().min(part_bytes - self.waiting_bytes));
             self.waiting_bytes += taken.len();
             self.waiting.push(taken);
         }
@@ -115,7 +119,7 @@ impl Upload {
     }
 
     pub async fn finish(mut self) -> Result<StoredObject, Refusal> {
-        if self.parts.is_some() {
+        if self.parts.is_some() || self.store.shared_disk.is_some() {
             self.send_part().await?;
         }
         let (waiting, store, path) = (self.take_waiting(), &self.store, &self.path);
@@ -134,7 +138,10 @@ impl Upload {
         let (waiting, store, path) = (self.take_waiting(), &self.store, &self.path);
         let parts = match &mut self.parts {
             Some(parts) => parts,
-            none => none.insert(store.request("write", path, store.objects.put_multipart(path)).await?),
+            none => none.insert(match &store.shared_disk {
+                Some(disk) => Box::new(store.request("write", path, Arc::clone(disk).create(path.to_string())).await?),
+                None => store.request("write", path, store.objects.put_multipart(path)).await?,
+            }),
         };
         let written = store.request("write", path, parts.put_part(waiting.iter().cloned().collect()));
         try_join(written, hash(&mut self.digest, waiting)).await.map(drop)

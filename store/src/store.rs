@@ -11,6 +11,8 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FI
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 
+use crate::shared_disk::{IsBusy, SharedDisk};
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
@@ -18,6 +20,8 @@ pub struct Store {
     pub(crate) url: Arc<str>,
     /// The root, if the store is a folder.
     pub(crate) folder: Option<PathBuf>,
+    /// The folder's disk, if the node's log lies on it too.
+    pub(crate) shared_disk: Option<Arc<SharedDisk>>,
     /// Texts that no message may contain. S3 repeats the key's id in some of its errors.
     pub(crate) secrets: Arc<[String]>,
     pub(crate) timeout: Duration,
@@ -27,7 +31,16 @@ impl Store {
     /// A store on any backend, such as a faulty one of a test.
     #[must_use]
     pub fn on(objects: Arc<dyn ObjectStore>, url: &str, timeout: Duration) -> Self {
-        Self { objects, url: url.into(), folder: None, secrets: Arc::default(), timeout }
+        Self { objects, url: url.into(), folder: None, shared_disk: None, secrets: Arc::default(), timeout }
+    }
+
+    /// Makes uploads give way to commits, if the store is a folder on the same disk as `own`.
+    pub async fn beside(self, own: PathBuf, is_busy: IsBusy) -> Self {
+        let Some(root) = self.folder.clone() else { return self };
+        let found = tokio::task::spawn_blocking(move || SharedDisk::of(&root, &own, is_busy));
+        // A folder that hangs gives its error at the first request.
+        let found = tokio::time::timeout(self.timeout, found).await;
+        Self { shared_disk: found.ok().and_then(Result::ok).flatten().map(Arc::new), ..self }
     }
 
     #[must_use]

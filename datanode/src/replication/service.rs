@@ -87,6 +87,9 @@ impl ReplicationService {
             }
             let shard = view.chunk(chunk.id).and_then(|active| view.shard_on(active, self.peers.node));
             let delivery = Delivery { chunk: chunk.id, message: decode(message)?, is_for_any: shard.is_none() };
+            if matches!(&delivery.message, Message::Append(append) if !append.records.is_empty()) {
+                roles.writes.note_write();
+            }
             match shard {
                 Some(shard) => by_shard[usize::from(shard.0)].push(delivery),
                 None => by_shard.iter_mut().for_each(|deliveries| deliveries.push(delivery.clone())),

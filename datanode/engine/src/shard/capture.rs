@@ -13,7 +13,7 @@ use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestV3};
-use crate::pace::breathe;
+use crate::pace::breathe_reading;
 use crate::replica::planted::{Bug, is_planted};
 use crate::segment::{Relabel, SegmentExpectation};
 
@@ -182,7 +182,7 @@ impl<D: Disk> SegmentBytes<'_, D> {
     }
 
     async fn read(&mut self) -> Result<Bytes, EngineError> {
-        breathe().await;
+        breathe_reading().await;
         let length = READ_BYTES.min(self.file_bytes - self.position);
         let read = self.file.read_at(self.position, length as usize).await?;
         if read.len() as u64 != length {
