@@ -3,6 +3,7 @@
 use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
 use meridian_proto::placement::NodeChange;
 use meridian_proto::sqlstate::{DATA_NODE_IN_USE, DUPLICATE_OBJECT, INSUFFICIENT_NUM_DATA_NODES, WRONG_OBJECT_TYPE};
+use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
 
 use super::Catalog;
@@ -71,14 +72,23 @@ impl Catalog {
         if node.state == NodeState::Live {
             return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("data node \"{}\" already exists", node.name)));
         }
-        if let Some(chunk) = self.active_chunks_on(old).find(|chunk| chunk.in_sync == [old]) {
+        // Nobody has seen the rows of a running restore. It fails, and can be run again.
+        let (restored, kept): (Vec<&Chunk>, Vec<&Chunk>) =
+            self.active_chunks_on(old).partition(|chunk| self.is_being_restored(&self.tables[&chunk.table]));
+        if let Some(chunk) = kept.iter().find(|chunk| chunk.in_sync == [old]) {
             let (name, table) = (&node.name, &self.tables[&chunk.table].name);
             let message =
                 format!("data node \"{name}\" already exists, and has the only copy of a chunk of \"{table}\"");
             return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         // The other copies may come back soon, as after a power cut.
-        self.check_other_copies(&node).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
+        self.check_twins(&node, kept.into_iter()).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
+        let restores = restored.iter().filter_map(|chunk| workspace_of(&self.tables[&chunk.table].namespace));
+        for oid in restores.collect::<Vec<_>>() {
+            if let Some(workspace) = self.workspaces.get(&oid).cloned() {
+                self.close_workspace(&workspace);
+            }
+        }
         self.counters.node += 1;
         let id = NodeId(self.counters.node);
         let standing = Standing { is_full: false, is_lost: false, ..node.standing.clone() };

@@ -189,8 +189,11 @@ mod tests {
     use meridian_proto::catalog::{Cell, NodeState, REPLICATION_FACTOR_DEFAULT};
     use meridian_proto::command::Command;
     use meridian_proto::object::Object;
+    use meridian_proto::placement::PlacementCommand;
     use meridian_proto::start::Start;
     use meridian_proto::{ChunkId, Incarnation, ProducerId, Slot, TimeUs};
+    use rand::{Rng, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
 
     use super::super::tests::{Lab, create_table};
     use super::super::{History, Proposal};
@@ -305,6 +308,40 @@ mod tests {
                 assert!((next.first - given.first) / given.increment >= count as i64, "{given:?}, then {next:?}");
             }
         }
+    }
+
+    /// Three data nodes hear of a group's changes by chance, until the group is lost. Tells whether the catalog that is
+    /// made of the view which `pick` chooses keeps all that any of them has acted on.
+    fn keeps_what_nodes_know(seed: u64, pick: fn(&[CatalogView; 3]) -> &CatalogView) -> bool {
+        let (mut random, mut old) = (ChaCha8Rng::seed_from_u64(seed), Followed::new());
+        old.add_chunk("first", 3);
+        let mut views = [(); 3].map(|()| old.view.clone());
+        for step in 0..random.random_range(1..12) {
+            let (nodes, live) = (vec![NodeId(random.random_range(1..=3))], old.view.live_data_nodes().count());
+            match random.random_range(0..4) {
+                0 if live > 1 => {
+                    drop(old.apply(Command::Placement(PlacementCommand::LoseNodes { nodes, doubtful: vec![] })))
+                }
+                1 => drop(old.apply(Command::AllocateOids { count: random.random_range(1..1000) })),
+                _ => drop(old.add_chunk(&format!("t{step}"), random.random_range(1..=live as u16))),
+            }
+            views.iter_mut().filter(|_| random.random_bool(0.4)).for_each(|view| *view = old.view.clone());
+        }
+        let view = pick(&views).delta_since(&CatalogView::default());
+        let (new, _) = Catalog::recover(view, (1, StartMark(9)), &[], founder()).unwrap();
+        let is_kept = |known: &Arc<Chunk>| {
+            let is_in_sync = |now: &Arc<Chunk>| now.in_sync.iter().all(|node| known.in_sync.contains(node));
+            new.chunks.get(&known.id).is_some_and(is_in_sync)
+        };
+        // The old majority may return with all that it had decided.
+        is_above(&new, &old.catalog) && views.iter().flat_map(CatalogView::chunks).all(is_kept)
+    }
+
+    #[test]
+    fn in_every_seed_the_newest_view_keeps_new_chunks_and_shrunken_sets() {
+        let newest: fn(&[CatalogView; 3]) -> &CatalogView = |views| views.iter().max_by_key(|of| of.version()).unwrap();
+        assert_eq!((0..300).find(|seed| !keeps_what_nodes_know(*seed, newest)), None);
+        assert!((0..300).any(|seed| !keeps_what_nodes_know(seed, |views| &views[0])), "a planted bug is not found");
     }
 
     #[test]

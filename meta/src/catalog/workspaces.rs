@@ -195,7 +195,7 @@ impl Catalog {
         }
     }
 
-    fn close_workspace(&mut self, workspace: &Workspace) {
+    pub(super) fn close_workspace(&mut self, workspace: &Workspace) {
         workspace.claims.iter().for_each(|claim| self.supersede(claim));
         let tables: Vec<TableId> = self.private_tables(workspace.oid).map(|table| table.id).collect();
         tables.into_iter().for_each(|table| self.remove_table(table));

@@ -140,3 +140,24 @@ async fn a_restore_survives_a_data_node_and_leaves_nothing_when_its_access_node_
     assert_eq!(cluster.connect().await.one(ROWS).await, expected);
     cluster.assert_no_panic();
 }
+
+#[tokio::test]
+async fn a_data_node_that_loses_its_disk_during_a_restore_can_come_back() {
+    let folder = Folder::new();
+    let source = Node::start_with(&folder.flags());
+    let expected = fill(&source.connect().await).await;
+    source.connect().await.run("CALL backup_cluster()").await;
+    let mut cluster = Cluster::start_with(1, 2, &folder.flags());
+    let (sql, watcher) = (cluster.connect().await, cluster.connect().await);
+    cluster.data[1].signal(nix::sys::signal::Signal::SIGSTOP);
+    let (restored, ()) = tokio::join!(sql.try_rows("CALL restore_cluster()"), async {
+        watcher.wait_for("SELECT chunks_done, chunks FROM meridian_information.backup_progress", &["2|4"]).await;
+        cluster.data[1].kill();
+        std::fs::remove_dir_all(cluster.data[1].folder()).unwrap();
+        cluster.data[1].restart();
+    });
+    assert!(restored.is_err(), "{restored:?}");
+    sql.run("CALL restore_cluster()").await;
+    assert_eq!(sql.one(ROWS).await, expected);
+    cluster.assert_no_panic();
+}
