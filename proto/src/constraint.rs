@@ -64,6 +64,10 @@ pub struct ForeignKey {
     pub on_delete: ReferenceAction,
     pub on_update: ReferenceAction,
     pub timing: Timing,
+    /// MATCH FULL: a row has NULL in all columns or in none.
+    pub is_full: bool,
+    /// Places among the constraint's columns of those that SET NULL or SET DEFAULT sets on a DELETE; empty for all.
+    pub set_on_delete: Vec<u32>,
 }
 
 /// Whether a violation may last until COMMIT.

@@ -40,6 +40,9 @@ pub(crate) const SEQUENCE_QUOTE: char = '[';
 /// Quote that marks the condition among the parts of a conflict target.
 pub(crate) const CONDITION_QUOTE: char = '[';
 
+/// The part of a referenced table's name after which the columns of `ON DELETE SET NULL (a, b)` follow.
+pub(crate) const SET_COLUMNS: &str = "meridian.set";
+
 pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut at = 0;
     while at < tokens.len() {
@@ -85,6 +88,11 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                     [TokenWithSpan::new(Token::LParen, span), default, TokenWithSpan::new(Token::RParen, span)],
                 );
             }
+            [Keyword::DELETE, Keyword::SET, Keyword::NULL | Keyword::DEFAULT]
+                if is(&tokens, at + 3, &Token::LParen) =>
+            {
+                set_columns_into_name(&mut tokens, at + 3)
+            }
             [Keyword::USING, ..] if is(&tokens, at + 1, &Token::LParen) => alias_into_list(&mut tokens, at + 1),
             [Keyword::SET, ..] if tokens[..at].iter().any(|word| keyword(word) == Keyword::UPDATE) => {
                 subscripts_apart(&mut tokens, at + 1)
@@ -95,14 +103,37 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 let named = [Token::make_word(VARIADIC, Some('"')), Token::RArrow];
                 tokens.splice(at + 1..at + 2, named.map(|token| TokenWithSpan::new(token, span)));
             }
-            _ if selects_all_fields(&tokens[at..]) => {
-                tokens[at + 2].token = Token::make_word(ALL_FIELDS, None);
+            _ if let Some(star) = star_of_fields(&tokens[at..]) => {
+                tokens[at + star].token = Token::make_word(ALL_FIELDS, None);
             }
             _ => {}
         }
         at += 1;
     }
     tokens
+}
+
+/// Moves the list of columns that begins at `open` behind the name of the referenced table.
+fn set_columns_into_name(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let Some(close) = (open..tokens.len()).find(|at| is(tokens, *at, &Token::RParen)) else { return };
+    let Some(references) = tokens[..open].iter().rposition(|word| keyword(word) == Keyword::REFERENCES) else { return };
+    let is_word = |token: &TokenWithSpan| matches!(token.token, Token::Word(_));
+    let is_list = (close - open).is_multiple_of(2)
+        && tokens[open + 1..close]
+            .chunks(2)
+            .all(|of| is_word(&of[0]) && of.get(1).is_none_or(|of| of.token == Token::Comma));
+    if !is_list {
+        return;
+    }
+    let span = tokens[open].span;
+    let columns: Vec<TokenWithSpan> = tokens.drain(open..=close).filter(is_word).collect();
+    let mut end = references + 2;
+    while is(tokens, end, &Token::Period) {
+        end += 2;
+    }
+    let parts = [TokenWithSpan::new(Token::make_word(SET_COLUMNS, Some('"')), span)].into_iter().chain(columns);
+    let end = end.min(tokens.len());
+    tokens.splice(end..end, parts.flat_map(|part| [TokenWithSpan::new(Token::Period, span), part]));
 }
 
 /// Whether a table is written with ONLY.
@@ -126,10 +157,16 @@ impl VisitorMut for Wildcards {
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(Expr::CompoundFieldAccess { root, access_chain }) = item
-                && let [AccessExpr::Dot(Expr::Identifier(field))] = access_chain.as_slice()
+                && let [before @ .., AccessExpr::Dot(Expr::Identifier(field))] = access_chain.as_slice()
                 && (field.value.as_str(), field.quote_style) == (ALL_FIELDS, None)
             {
-                let record = SelectItemQualifiedWildcardKind::Expr(root.as_ref().clone());
+                let record = SelectItemQualifiedWildcardKind::Expr(match before {
+                    [] => root.as_ref().clone(),
+                    _ => Expr::Nested(Box::new(Expr::CompoundFieldAccess {
+                        root: root.clone(),
+                        access_chain: before.to_vec(),
+                    })),
+                });
                 *item = SelectItem::QualifiedWildcard(record, WildcardAdditionalOptions::default());
             }
         }
@@ -137,8 +174,12 @@ impl VisitorMut for Wildcards {
     }
 }
 
-fn selects_all_fields(tokens: &[TokenWithSpan]) -> bool {
-    is(tokens, 0, &Token::RParen) && is(tokens, 1, &Token::Period) && is(tokens, 2, &Token::Mul)
+/// The place of the star in `).*` or `).field.*`.
+fn star_of_fields(tokens: &[TokenWithSpan]) -> Option<usize> {
+    let mut steps = tokens.get(1..).filter(|_| is(tokens, 0, &Token::RParen))?.chunks_exact(2).enumerate();
+    let (at, last) =
+        steps.find(|(_, step)| step[0].token != Token::Period || !matches!(step[1].token, Token::Word(_)))?;
+    (last[0].token == Token::Period && last[1].token == Token::Mul).then_some(2 * at + 2)
 }
 
 /// Turns `USING (a, b) AS j` into `USING (a, b, mark.j)`. The USING of DELETE and MERGE has no list of names.

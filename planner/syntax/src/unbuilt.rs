@@ -49,11 +49,6 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         (Token::LBracket, _) if is_in_columns && has(Keyword::INSERT) => "a subscript in the columns of INSERT",
         (Token::LBracket, _) if is_in_columns && has(Keyword::SET) => "a subscript in a list of columns after SET",
         (Token::LParen, _)
-            if matches!([3, 2, 1].map(before), [Keyword::DELETE, Keyword::SET, Keyword::NULL | Keyword::DEFAULT]) =>
-        {
-            "a list of columns after SET NULL or SET DEFAULT"
-        }
-        (Token::LParen, _)
             if before(1) == Keyword::AS && at > 1 && is(tokens, at - 2, &Token::RParen) && has(Keyword::FROM) =>
         {
             "a column definition list without an alias"

@@ -602,6 +602,8 @@ mod tests {
             on_delete: ReferenceAction::Cascade,
             on_update: ReferenceAction::NoAction,
             timing: crate::constraint::Timing { is_deferrable: true, is_deferred: false },
+            is_full: true,
+            set_on_delete: vec![0],
         };
         let kinds =
             [ConstraintKind::Key(key), ConstraintKind::Check("price > 0".into()), ConstraintKind::Foreign(foreign)];

@@ -23,6 +23,8 @@ impl From<Constraint> for wire::Constraint {
                 on_update: wire::ReferenceAction::from(foreign.on_update).into(),
                 is_deferrable: foreign.timing.is_deferrable,
                 is_deferred: foreign.timing.is_deferred,
+                is_full: foreign.is_full,
+                set_on_delete: foreign.set_on_delete,
             }),
         };
         Self { oid: constraint.oid, name: constraint.name, columns: raw_columns(&constraint.columns), kind: Some(kind) }
@@ -50,6 +52,8 @@ impl TryFrom<wire::Constraint> for Constraint {
                 timing: Timing { is_deferrable: foreign.is_deferrable, is_deferred: foreign.is_deferred },
                 table: TableId(foreign.table),
                 columns: columns(foreign.columns)?,
+                is_full: foreign.is_full,
+                set_on_delete: foreign.set_on_delete,
             }),
         };
         Ok(Self { oid: wire.oid, name: wire.name, columns: columns(wire.columns)?, kind })

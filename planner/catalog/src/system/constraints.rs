@@ -152,11 +152,15 @@ impl Held<'_> {
                     format!("{}.{}", quote_identifier(&other.namespace), quote_identifier(&other.name))
                 };
                 let mut text = format!("FOREIGN KEY ({columns}) REFERENCES {name}({})", referred.join(", "));
+                text.extend(foreign.is_full.then_some(" MATCH FULL"));
                 for (event, action) in [("UPDATE", foreign.on_update), ("DELETE", foreign.on_delete)] {
                     if action != ReferenceAction::NoAction {
                         text.push_str(&format!(" ON {event} {}", action_words(action)));
                     }
                 }
+                let set = names(self.table, &set_on_delete(self.constraint, foreign));
+                let set: Vec<String> = set.iter().map(|name| quote_identifier(name)).collect();
+                text.extend((!set.is_empty()).then(|| format!(" ({})", set.join(", "))));
                 text.extend(foreign.timing.is_deferrable.then_some(" DEFERRABLE"));
                 text.extend(foreign.timing.is_deferred.then_some(" INITIALLY DEFERRED"));
                 text
@@ -190,6 +194,10 @@ fn names(table: &Table, columns: &[ColumnId]) -> Vec<String> {
 fn places(table: &Table, columns: &[ColumnId]) -> Value {
     let place = |id: &ColumnId| table.schema.columns.iter().position(|column| column.id == *id);
     Value::Numbers(columns.iter().filter_map(place).map(|place| place as i64 + 1).collect())
+}
+
+fn set_on_delete(constraint: &Constraint, foreign: &ForeignKey) -> Vec<ColumnId> {
+    foreign.set_on_delete.iter().filter_map(|place| constraint.columns.get(*place as usize)).copied().collect()
 }
 
 fn action_words(action: ReferenceAction) -> &'static str {
@@ -235,7 +243,7 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
     ];
     match &constraint.kind {
         ConstraintKind::Foreign(foreign) => {
-            let key = held.referred_key(foreign);
+            let (key, set) = (held.referred_key(foreign), set_on_delete(held.constraint, foreign));
             row.extend([
                 ("conindid", key.map_or(0, |(_, key)| key.oid).into()),
                 ("confrelid", foreign.table.0.into()),
@@ -243,7 +251,8 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
                 ("confdeltype", action_letter(foreign.on_delete).into()),
                 ("condeferrable", foreign.timing.is_deferrable.into()),
                 ("condeferred", foreign.timing.is_deferred.into()),
-                ("confmatchtype", "s".into()),
+                ("confmatchtype", if foreign.is_full { "f" } else { "s" }.into()),
+                ("confdelsetcols", if set.is_empty() { Value::Null } else { places(held.table, &set) }),
                 ("confkey", key.map_or(Value::Null, |(other, _)| places(other, &foreign.columns))),
             ]);
         }
@@ -393,7 +402,7 @@ fn reference(database: &str, held: &Held) -> Option<Named> {
         ("unique_constraint_catalog", database.into()),
         ("unique_constraint_schema", other.namespace.as_str().into()),
         ("unique_constraint_name", key.name.as_str().into()),
-        ("match_option", "NONE".into()),
+        ("match_option", if foreign.is_full { "FULL" } else { "NONE" }.into()),
         ("update_rule", action_words(foreign.on_update).into()),
         ("delete_rule", action_words(foreign.on_delete).into()),
     ]);

@@ -16,8 +16,8 @@ use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
 use meridian_proto::key_hash::has_one_spelling;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
-    DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_FOREIGN_KEY, INVALID_TABLE_DEFINITION,
-    UNDEFINED_COLUMN, UNDEFINED_OBJECT,
+    DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_COLUMN_REFERENCE, INVALID_FOREIGN_KEY,
+    INVALID_TABLE_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_OBJECT,
 };
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
@@ -85,7 +85,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             (ConstraintKind::Check(condition.clone()), "check")
         }
         SpecKind::Index(definition) => (ConstraintKind::Index(definition.clone()), "idx"),
-        SpecKind::Foreign { table: other, columns: named, on_delete, on_update, timing } => {
+        SpecKind::Foreign { table: other, columns: named, on_delete, on_update, timing, is_full, set_on_delete } => {
             let (id, referred) = referred(table, other, named, catalog)?;
             if referred.len() != columns.len() {
                 let message = "number of referencing and referenced columns for foreign key disagree";
@@ -93,7 +93,16 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             }
             let other = catalog.table(id).filter(|_| id != table.id);
             check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred), catalog)?;
+            let place = |(id, name): (ColumnId, &String)| {
+                let message =
+                    format!("column \"{name}\" referenced in ON DELETE SET action must be part of foreign key");
+                let place = columns.iter().position(|own| *own == id);
+                place.map(|place| place as u32).ok_or_else(|| SqlError::new(INVALID_COLUMN_REFERENCE, message))
+            };
+            let set = ids(table, set_on_delete)?.into_iter().zip(set_on_delete).map(place);
             let foreign = ForeignKey {
+                is_full: *is_full,
+                set_on_delete: set.collect::<Result<_, _>>()?,
                 table: id,
                 columns: referred,
                 on_delete: *on_delete,

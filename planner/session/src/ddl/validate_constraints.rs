@@ -61,7 +61,9 @@ impl Session {
                     .map(|(own, of)| format!("a.{own} = b.{of}"));
                 let partner =
                     format!("SELECT 1 FROM {} b WHERE {}", path(&other), pairs.collect::<Vec<_>>().join(" AND "));
-                let query = format!("SELECT {list} FROM {rows} a WHERE {present} AND NOT EXISTS ({partner})");
+                // A row with some NULLs has no partner.
+                let checked = if foreign.is_full { format!("num_nonnulls({list}) > 0") } else { present.clone() };
+                let query = format!("SELECT {list} FROM {rows} a WHERE ({checked}) AND NOT EXISTS ({partner})");
                 let message =
                     format!("insert or update on table \"{}\" violates foreign key constraint \"{name}\"", table.name);
                 let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);

@@ -12,6 +12,7 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::columns::bare_text;
 use crate::name::{Name, identifier, object_name};
+use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
 use crate::tokens::{Cursor, offset_of, slice, tokenize};
 use crate::trees::parse_expression;
@@ -39,6 +40,9 @@ pub enum SpecKind {
         on_delete: ReferenceAction,
         on_update: ReferenceAction,
         timing: Timing,
+        is_full: bool,
+        /// The columns that ON DELETE sets; empty for all.
+        set_on_delete: Vec<String>,
     },
     /// An index that does not enforce uniqueness.
     Index(String),
@@ -229,13 +233,15 @@ fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> 
         return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
     }
     // For a single column, all kinds of MATCH mean the same.
-    if foreign.columns.len() > 1
-        && foreign.match_kind.as_ref().is_some_and(|kind| !matches!(kind, ast::ConstraintReferenceMatchKind::Simple))
-    {
-        return Err(SqlError::unsupported("MATCH FULL and MATCH PARTIAL are not supported"));
+    if foreign.columns.len() > 1 && foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
+        return Err(SqlError::unsupported("MATCH PARTIAL not yet implemented"));
     }
+    let mut parts = foreign.foreign_table.0.split(|part| part.as_ident().is_some_and(|of| of.value == SET_COLUMNS));
+    let (table, set) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     Ok(SpecKind::Foreign {
-        table: object_name(&foreign.foreign_table)?,
+        table: object_name(&ast::ObjectName(table.to_vec()))?,
+        is_full: foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Full),
+        set_on_delete: set.iter().filter_map(ast::ObjectNamePart::as_ident).map(identifier).collect(),
         columns: foreign.referred_columns.iter().map(identifier).collect(),
         on_delete: action(foreign.on_delete),
         on_update: action(foreign.on_update),

@@ -214,3 +214,7 @@ SELECT ARRAY[1, 0]::positive[];
 --> error 23514
 DROP DOMAIN positive;
 --> error 2BP01
+
+CREATE TYPE corner AS (x int, y int);
+CREATE TYPE sheet AS (name text, top corner);
+SELECT (s).top.*, (s).name FROM (SELECT '(a,"(1,2)")'::sheet AS s) q;

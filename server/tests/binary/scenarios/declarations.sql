@@ -33,8 +33,6 @@ UPDATE prices SET n = 4.00 WHERE n = 2;
 SELECT * FROM orders ORDER BY 1;
 --! CREATE TABLE places (at point);
 --> error 0A000
---! CREATE TABLE loose (n int REFERENCES prices ON DELETE SET NULL (n));
---> error 0A000
 
 --! CREATE TABLE timed (at timestamptz NOT NULL);
 --! SELECT create_hypertable('timed', 'at');

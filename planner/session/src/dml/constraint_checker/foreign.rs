@@ -42,11 +42,15 @@ struct Reference {
     /// Types of the columns in the referring table.
     own_types: Vec<SqlType>,
     seed: u64,
+    is_full: bool,
+    /// Positions of the columns that SET NULL or SET DEFAULT sets on a DELETE; empty for all.
+    set_on_delete: Vec<usize>,
 }
 
 impl Reference {
     fn new(table: &Table, constraint: &Constraint, foreign: &ForeignKey, other: &Table) -> Option<Self> {
         let key = other.constraints.iter().find(|key| key.is_key_of(&foreign.columns))?;
+        let position = |place: &u32| table.schema.position_of(*constraint.columns.get(*place as usize)?);
         let mut made = Self {
             name: constraint.name.clone(),
             oid: constraint.oid,
@@ -56,6 +60,8 @@ impl Reference {
             types: Vec::new(),
             own_types: Vec::new(),
             seed: key.oid.into(),
+            is_full: foreign.is_full,
+            set_on_delete: foreign.set_on_delete.iter().map(position).collect::<Option<_>>()?,
         };
         for column in &key.columns {
             let place = foreign.columns.iter().position(|referred| referred == column)?;
@@ -122,6 +128,18 @@ impl Reference {
         Err(self.error(referring, referenced, &key, false))
     }
 
+    /// Refuses a row that has NULL in only some columns of a key with MATCH FULL.
+    fn check_match(&self, referring: &Table, rows: &RecordBatch) -> Result<(), SqlError> {
+        let nulls = |row: usize| self.positions.iter().filter(|position| rows.column(**position).is_null(row)).count();
+        if !self.is_full || !(0..rows.num_rows()).any(|row| (1..self.positions.len()).contains(&nulls(row))) {
+            return Ok(());
+        }
+        let (table, name) = (&referring.name, &self.name);
+        let message = format!("insert or update on table \"{table}\" violates foreign key constraint \"{name}\"");
+        let detail = "MATCH FULL does not allow mixing of null and nonnull key values.";
+        Err(SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail).about(referring, Some(name)))
+    }
+
     /// The error for the first of these keys.
     fn violated(&self, referring: &Table, referenced: &Table, keys: &Dangling, format: &Format) -> SqlError {
         let (table, positions) =
@@ -177,6 +195,7 @@ impl ConstraintChecker {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
                 return Err(SqlError::new(SERIALIZATION_FAILURE, message));
             };
+            reference.check_match(table, come)?;
             let values = reference.values(come)?;
             reference.check_fits(table, &other, come, &values, format)?;
             let mut known: Hashes = reference.hashes_of_pointing(gone)?.into_iter().flatten().collect();
@@ -405,8 +424,10 @@ impl ConstraintChecker {
         lost: &HashMap<u128, usize>,
     ) -> Result<RecordBatch, SqlError> {
         let rows = pointing.num_rows();
+        let is_listed = come.num_rows() == 0 && !reference.set_on_delete.is_empty();
+        let set = if is_listed { &reference.set_on_delete } else { &reference.positions };
         let given: Vec<usize> = (0..table.schema.columns.len())
-            .filter(|position| action != ReferenceAction::SetDefault || !reference.positions.contains(position))
+            .filter(|position| action != ReferenceAction::SetDefault || !set.contains(position))
             .collect();
         let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
         let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning)?;
@@ -420,7 +441,8 @@ impl ConstraintChecker {
                     let keys = take(come.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?;
                     assigned_values(&keys, &reference.types[part], wanted)?
                 }
-                _ => new_null_array(&wanted.arrow(), rows),
+                _ if set.contains(position) => new_null_array(&wanted.arrow(), rows),
+                _ => continue,
             };
         }
         let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
