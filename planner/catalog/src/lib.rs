@@ -4,6 +4,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub mod long_names;
 pub mod origins;
 pub mod actor;
 pub mod backups;

@@ -21,8 +21,10 @@ mod port;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_planner_catalog::long_names::has_name;
 use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::plan_cache::PlanCache;
+use meridian_planner_syntax::tokens::IS_STORED_NAME;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -79,6 +81,8 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let counters = Arc::new(Counters::default());
     let closing = CancellationToken::new();
     let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
+    let catalog = context.cluster.catalog.clone();
+    IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
     let plans = Arc::clone(&context.plans);
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
     tokio::spawn(closing.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));

@@ -2,12 +2,14 @@
 //! form. Errors name a token's position in the text.
 
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::tokenizer::Word;
 use datafusion::sql::sqlparser::tokenizer::{
     Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace,
 };
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, checkpoint_before};
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+use std::sync::OnceLock;
 
 /// Maximum number of operators in one expression. Each of them adds a level to the tree, which later passes traverse
 /// recursively.
@@ -15,6 +17,12 @@ const OPERATORS_MAX: usize = 2000;
 /// Maximum number of operators in one sum, product or concatenation. The time to find its type grows with the third
 /// power of that number.
 const ARITHMETIC_MAX: usize = 250;
+
+const NAME_BYTES_MAX: usize = 63;
+
+/// Tells whether the catalog has a longer name. Release 56241bd did not cut names, and its names stay whole.
+pub type IsStoredName = Box<dyn Fn(&str) -> bool + Send + Sync>;
+pub static IS_STORED_NAME: OnceLock<IsStoredName> = OnceLock::new();
 
 /// The tokens of a text, without white space and comments.
 pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
@@ -37,6 +45,11 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     tokens.dedup_by(continues_string);
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     tokens.shrink_to_fit();
+    for token in &mut tokens {
+        if let Token::Word(word) = &mut token.token {
+            cut_name(word);
+        }
+    }
     let hexadecimal = tokens.iter().find(|token| is_hexadecimal_number(text, token)).map(|token| (token, token));
     let other =
         || tokens.windows(2).find(|pair| is_binary_or_octal(&pair[0], &pair[1])).map(|pair| (&pair[0], &pair[1]));
@@ -52,6 +65,16 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     // The tokens are copied for each statement, and twice for the parser.
     checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)
+}
+
+fn cut_name(word: &mut Word) {
+    if word.value.len() <= NAME_BYTES_MAX {
+        return;
+    }
+    let name = if word.quote_style.is_some() { word.value.clone() } else { word.value.to_lowercase() };
+    if !IS_STORED_NAME.get().is_some_and(|is_stored| is_stored(&name)) {
+        word.value = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+    }
 }
 
 /// Whether a token is a hexadecimal number such as `0x1F`, which PostgreSQL accepts from version 16 on. `x'1F'` is a
@@ -426,5 +449,14 @@ mod tests {
         assert!(tokenize(&text(OPERATORS_MAX / 4)).is_ok());
         assert!(tokenize(&format!("select {}1", "1 + 1, ".repeat(5000))).is_ok());
         assert_eq!(tokenize(&"(".repeat(5000)).unwrap_err().sqlstate, "54001");
+    }
+
+    #[test]
+    fn long_names_are_cut_unless_the_catalog_has_them() {
+        let stored = "s".repeat(70);
+        IS_STORED_NAME.get_or_init(|| Box::new(|name| name == "s".repeat(70)));
+        let word = |text: &str| tokenize(text).unwrap()[0].token.to_string();
+        assert_eq!(word(&stored.to_uppercase()).to_lowercase(), stored);
+        assert_eq!(word(&"s".repeat(71)), "s".repeat(63));
     }
 }
