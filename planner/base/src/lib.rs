@@ -10,6 +10,7 @@ pub mod typed_values;
 pub mod outcome;
 pub mod panics;
 pub mod supervision;
+pub mod random;
 pub mod settings;
 pub mod peers;
 pub mod activity;

@@ -14,6 +14,7 @@ use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::sqlstate::{CANT_CHANGE_RUNTIME_PARAM, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
 
 use crate::error::SqlError;
+use crate::random::Random;
 
 pub const SERVER_VERSION: &str = "15.13";
 /// A parameter that only a superuser sets, by ALTER ROLE.
@@ -236,6 +237,8 @@ pub struct Settings {
     told: BTreeMap<&'static str, String>,
     /// The current values when `told` was last brought up to date.
     told_for: Option<Values>,
+    /// The state of `random()` after `setseed`, which no rollback undoes.
+    pub random: Option<Random>,
 }
 
 #[derive(Clone, Debug)]

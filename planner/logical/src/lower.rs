@@ -85,6 +85,8 @@ pub(crate) struct Lowering<'a> {
     pub has_subqueries: bool,
     /// Whether a function waits for other nodes or sessions.
     pub has_awaited_calls: bool,
+    /// Whether the statement itself calls `setseed`.
+    has_seed: bool,
 }
 
 /// The values of one level's columns, aggregates, windows and sets in the plan that is being built.
@@ -124,6 +126,7 @@ impl<'a> Lowering<'a> {
             relations: 0,
             has_subqueries: false,
             has_awaited_calls: false,
+            has_seed: false,
         }
     }
 

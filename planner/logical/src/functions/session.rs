@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use arrow::array::Float64Array;
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::datatypes::{DataType, Field, Float64Type, TimeUnit};
 use async_trait::async_trait;
@@ -18,8 +19,10 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_planner_base::random::Random;
 use meridian_planner_base::settings::SERVER_VERSION;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::sqlstate::NULL_VALUE_NOT_ALLOWED;
 use meridian_proto::time::US_PER_DAY;
 
@@ -41,6 +44,8 @@ enum Kind {
     LocalTime,
     InRecovery,
     Sleep,
+    SetSeed,
+    SeededRandom,
 }
 
 /// The session function of that name for a statement; `None` for other names.
@@ -101,6 +106,8 @@ impl Kind {
             "localtime" => Self::LocalTime,
             "pg_is_in_recovery" => Self::InRecovery,
             "pg_sleep" => Self::Sleep,
+            "setseed" => Self::SetSeed,
+            "seeded_random" => Self::SeededRandom,
             _ => return None,
         })
     }
@@ -152,7 +159,9 @@ impl Hash for SessionFunction {
 impl Kind {
     fn volatility(self) -> Volatility {
         match self {
-            Self::SetConfig | Self::ClockTime | Self::Sleep => Volatility::Volatile,
+            Self::SetConfig | Self::ClockTime | Self::Sleep | Self::SetSeed | Self::SeededRandom => {
+                Volatility::Volatile
+            }
             // Constant within its one statement, since each statement has its own instance.
             _ => Volatility::Immutable,
         }
@@ -177,6 +186,7 @@ impl Kind {
             (Self::Setting, [_]) => Some(vec![DataType::Utf8]),
             (Self::Setting, [_, _]) => Some(vec![DataType::Utf8, DataType::Boolean]),
             (Self::SetConfig, [_, _, _]) => Some(vec![DataType::Utf8, DataType::Utf8, DataType::Boolean]),
+            (Self::SetSeed, [_]) => Some(vec![DataType::Float64]),
             (Self::TypeOf, [argument]) => Some(vec![argument.clone()]),
             (Self::Setting | Self::SetConfig | Self::TypeOf | Self::Sleep, _) => None,
             (_, []) => Some(vec![]),
@@ -192,6 +202,7 @@ impl Kind {
             Self::LocalTimestamp => SqlType::Timestamp.arrow(),
             Self::LocalTime => DataType::Time64(TimeUnit::Microsecond),
             Self::InRecovery => DataType::Boolean,
+            Self::SeededRandom => DataType::Float64,
             _ => DataType::Utf8,
         }
     }
@@ -232,6 +243,14 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::SessionUser => text(environment.session_user.clone()),
             Kind::Setting => return self.current_setting(&args),
             Kind::SetConfig => return self.set_config(&args),
+            Kind::SetSeed => return self.set_seed(&args),
+            Kind::SeededRandom => {
+                let mut settings = environment.settings();
+                let draw = |_| settings.random.get_or_insert_with(Random::unseeded).draw();
+                return Ok(ColumnarValue::Array(Arc::new(Float64Array::from_iter_values(
+                    (0..args.number_rows).map(draw),
+                ))));
+            }
             Kind::BackendPid => ScalarValue::Int32(Some(environment.pid)),
             Kind::TypeOf => {
                 let field: Option<&Arc<Field>> = args.arg_fields.first();
@@ -290,6 +309,19 @@ impl SessionFunction {
         let values: Vec<Option<String>> = (0..names.len()).map(value).collect::<Result<_>>()?;
         drop(settings);
         answer(args, values)
+    }
+
+    fn set_seed(&self, args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let seeds = ColumnarValue::values_to_arrays(&args.args)?;
+        let seeds = seeds[0].as_primitive::<Float64Type>();
+        for seed in seeds.iter().flatten() {
+            if !(-1.0..=1.0).contains(&seed) {
+                let message = format!("setseed parameter {seed} is out of allowed range [-1,1]");
+                return Err(external(SqlError::new(INVALID_PARAMETER_VALUE, message)));
+            }
+            self.environment.settings().random = Some(Random::seeded(seed));
+        }
+        answer(args, seeds.iter().map(|seed| seed.map(|_| String::new())).collect())
     }
 
     fn set_config(&self, args: &ScalarFunctionArgs) -> Result<ColumnarValue> {

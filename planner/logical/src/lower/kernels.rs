@@ -38,7 +38,12 @@ impl Lowering<'_> {
         if let (Some(generic), Some(clock)) = (self.statement.generic, Clock::find(name)) {
             return Ok(Value::new(generic.clock(clock), clock.data_type()));
         }
-        let kernel = self.find_kernel(name)?;
+        self.has_seed |= name == "setseed";
+        // Only the gateway has a session's seed. A kept plan would serve sessions with and without one.
+        let needs_session = || {
+            self.has_seed || self.statement.generic.is_some() || self.statement.environment.settings().random.is_some()
+        };
+        let kernel = self.find_kernel(if name == "random" && needs_session() { "seeded_random" } else { name })?;
         self.invoke(&kernel, arguments)
     }
 
