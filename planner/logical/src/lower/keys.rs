@@ -32,6 +32,13 @@ pub(super) enum Use {
     Part,
 }
 
+impl Use {
+    /// Arrow puts NULL elements where it puts NULL arrays. In SQL they are always greater than other elements.
+    pub(super) fn of_sort<T>(order: &Order<T>) -> Self {
+        if order.nulls_first == order.is_descending { Self::Sort } else { Self::Order }
+    }
+}
+
 impl Lowering<'_> {
     pub(super) fn key(&mut self, value: Value, of: &Type, usage: Use) -> Result<Value> {
         match of {
@@ -146,7 +153,7 @@ impl Lowering<'_> {
     }
 
     pub(super) fn sort<T>(&mut self, value: Value, of: &Type, order: &Order<T>) -> Result<SortExpr> {
-        Ok(self.key(value, of, Use::Sort)?.expr.sort(!order.is_descending, order.nulls_first))
+        Ok(self.key(value, of, Use::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
     }
 }
 

@@ -172,7 +172,8 @@ impl Lowering<'_> {
         }
         let mut key = |target: usize| {
             let of = &query.targets[target].of;
-            self.key(values[target].clone(), of, if of.is_float() { Use::Hash } else { Use::Sort }).map(|key| key.expr)
+            let usage = query.order.iter().find(|order| order.by == target).map_or(Use::Sort, Use::of_sort);
+            self.key(values[target].clone(), of, if of.is_float() { Use::Hash } else { usage }).map(|key| key.expr)
         };
         let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;
         let unsorted =
