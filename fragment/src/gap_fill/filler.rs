@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, UInt32Array, new_null_array};
+use arrow::buffer::NullBuffer;
 use arrow::compute::{cast, concat_batches, partition, take};
 use arrow::datatypes::{DataType, IntervalMonthDayNanoType, SchemaRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
@@ -70,7 +71,8 @@ impl Filler {
         let last = self.rows.slice(self.rows.num_rows() - kept, kept);
         self.rows = concat_batches(&self.input.schema(), [&last, batch])?;
         let times = numbers(self.rows.column(self.filling.time))?;
-        if times.null_count() > 0 {
+        let absent = self.filling.presence.and_then(|column| self.rows.column(column).logical_nulls());
+        if times.null_count() > absent.as_ref().map_or(0, NullBuffer::null_count) {
             return Err(refused("invalid time_bucket_gapfill argument: ts cannot be NULL"));
         }
         let mut begins = vec![false; self.rows.num_rows()];
@@ -78,7 +80,7 @@ impl Filler {
             let keys: Vec<ArrayRef> = self.filling.keys.iter().map(|key| Arc::clone(self.rows.column(*key))).collect();
             partition(&keys)?.ranges().iter().for_each(|group| begins[group.start] = true);
         }
-        self.steps.read(times.values().to_vec(), begins, kept);
+        self.steps.read(times.values().to_vec(), begins, absent, kept);
         Ok(())
     }
 

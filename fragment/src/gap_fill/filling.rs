@@ -19,6 +19,8 @@ pub struct Filling {
     pub has_zone: bool,
     pub starts: Vec<Bound>,
     pub finishes: Vec<Bound>,
+    /// A column that is NULL in a row which only names a group without rows.
+    pub presence: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -70,7 +72,7 @@ impl Filling {
         self.time < self.columns
             && in_rows(self.columns - 1)
             && in_settings(1)
-            && self.keys.iter().copied().chain(self.filled.iter().map(Filled::value)).all(in_rows)
+            && self.keys.iter().copied().chain(self.presence).chain(self.filled.iter().map(Filled::value)).all(in_rows)
             && self.starts.iter().chain(&self.finishes).all(|bound| in_settings(bound.setting))
             && lookups.flatten().all(is_found)
     }

@@ -32,6 +32,8 @@ pub(crate) struct Gaps {
     settings: Vec<protobuf::ScalarValue>,
     #[prost(message, optional, tag = "10")]
     schema: Option<protobuf::Schema>,
+    #[prost(uint64, optional, tag = "11")]
+    presence: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -80,6 +82,7 @@ impl Gaps {
             keys: filling.keys.iter().map(|column| *column as u64).collect(),
             filled: filling.filled.iter().map(GapColumn::of).collect(),
             has_zone: filling.has_zone,
+            presence: filling.presence.map(|column| column as u64),
             starts: filling.starts.iter().map(bound).collect(),
             finishes: filling.finishes.iter().map(bound).collect(),
             settings,
@@ -96,6 +99,7 @@ impl Gaps {
             keys: self.keys.iter().map(|column| *column as usize).collect(),
             filled: self.filled.into_iter().map(GapColumn::filled).collect(),
             has_zone: self.has_zone,
+            presence: self.presence.map(|column| column as usize),
             starts: self.starts.iter().map(bound).collect(),
             finishes: self.finishes.iter().map(bound).collect(),
         };

@@ -1,5 +1,6 @@
 //! Decides which rows come out: those of the input, and one for each bucket that is missing between them.
 
+use arrow::buffer::NullBuffer;
 use meridian_hyperfunctions::BucketRange;
 
 /// A row of the output. Rows of the input are given by their places.
@@ -23,6 +24,8 @@ pub(super) struct Steps {
     times: Vec<i64>,
     /// Whether a row belongs to another group than the one before it.
     begins: Vec<bool>,
+    /// The rows that only name a group, as NULLs.
+    absent: Option<NullBuffer>,
     row: usize,
     /// Whether the group of `row` has begun. It begins before its first row if that is not in the first bucket.
     has_begun: bool,
@@ -33,12 +36,21 @@ impl Steps {
     /// Without groups, all buckets come out even if there are no rows.
     pub(super) fn new(range: BucketRange, has_groups: bool) -> Self {
         let buckets = if has_groups { None } else { Some(range.clone()) };
-        Self { range, buckets, times: Vec::new(), begins: Vec::new(), row: 0, has_begun: false, is_first: true }
+        Self {
+            range,
+            buckets,
+            times: Vec::new(),
+            begins: Vec::new(),
+            absent: None,
+            row: 0,
+            has_begun: false,
+            is_first: true,
+        }
     }
 
     /// Continues with these rows, from the place `row`. The rows before it have come out already.
-    pub(super) fn read(&mut self, times: Vec<i64>, begins: Vec<bool>, row: usize) {
-        (self.times, self.begins, self.row, self.has_begun) = (times, begins, row, false);
+    pub(super) fn read(&mut self, times: Vec<i64>, begins: Vec<bool>, absent: Option<NullBuffer>, row: usize) {
+        (self.times, self.begins, self.absent, self.row, self.has_begun) = (times, begins, absent, row, false);
     }
 
     /// Start of the first bucket.
@@ -70,6 +82,13 @@ impl Steps {
     }
 
     fn next(&mut self, has_ended: bool) -> Option<Step> {
+        // The gaps of a group without rows come out like those behind a group's last row.
+        while self.absent.as_ref().is_some_and(|absent| self.row < absent.len() && absent.is_null(self.row)) {
+            if let Some(gap) = self.gap(None, self.row.saturating_sub(1), None) {
+                return Some(gap);
+            }
+            (self.buckets, self.is_first, self.row) = (Some(self.range.clone()), true, self.row + 1);
+        }
         let row = self.row;
         let before = row.saturating_sub(1);
         let Some(time) = self.times.get(row).copied() else {
@@ -124,7 +143,7 @@ mod tests {
     fn gaps_are_filled_within_the_range_only() {
         let check = |times: &[i64], expected: &str| {
             let mut steps = Steps::new(range(), false);
-            steps.read(times.to_vec(), vec![false; times.len()], 0);
+            steps.read(times.to_vec(), vec![false; times.len()], None, 0);
             assert_eq!(texts(&steps.take(100, true)), expected);
         };
         check(&[10, 30], "|(0) 10 (20) 30");
@@ -136,11 +155,11 @@ mod tests {
     #[test]
     fn each_group_is_filled_by_itself_across_batches() {
         let mut steps = Steps::new(range(), true);
-        steps.read(vec![10, 20, 20], vec![true, false, true], 0);
+        steps.read(vec![10, 20, 20], vec![true, false, true], None, 0);
         assert_eq!(texts(&steps.take(4, false)), "|(0) 10 20 (30)");
         assert_eq!(texts(&steps.take(100, false)), "|(0) (10) 20");
         // The last row of the batch before comes first again.
-        steps.read(vec![20, 30, 0], vec![false, false, true], 1);
+        steps.read(vec![20, 30, 0], vec![false, false, true], None, 1);
         let found = steps.take(100, true);
         assert_eq!(texts(&found), "30 |0 (10) (20) (30)");
         assert_eq!(found.last().map(|step| (step.member, step.next)), Some((2, None)));

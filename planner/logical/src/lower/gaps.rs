@@ -11,12 +11,13 @@
 //!     Projection: '1 day', a, b
 //! ```
 //!
-//! Values that `locf` and `interpolate` look up outside of the range are columns of one of the two inputs.
+//! Values that `interpolate` looks up outside of the range are columns of one of the two inputs.
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::common::{Column, DFSchema, ScalarValue};
-use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan};
+use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan, lit, when};
 use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Special;
@@ -38,6 +39,8 @@ pub(super) struct Gaps {
     settings: Vec<Value>,
     /// The columns that follow those of the aggregate.
     values: Vec<Value>,
+    /// The names of the filled columns.
+    names: Vec<String>,
     filling: Filling,
 }
 
@@ -63,8 +66,18 @@ impl Lowering<'_> {
         let starts = self.bounds(("start", start), found.starts, &time, &mut settings)?;
         let finishes = self.bounds(("finish", finish), found.finishes, &time, &mut settings)?;
         let (groups, keys, filled) = Default::default();
-        let filling = Filling { columns: 0, time: 0, groups, keys, filled, has_zone: count > 2, starts, finishes };
-        Ok(Some(Gaps { key, settings, values: Vec::new(), filling }))
+        let filling = Filling {
+            columns: 0,
+            time: 0,
+            groups,
+            keys,
+            filled,
+            has_zone: count > 2,
+            starts,
+            finishes,
+            presence: None,
+        };
+        Ok(Some(Gaps { key, settings, values: Vec::new(), names: Vec::new(), filling }))
     }
 
     /// Adds the argument to the settings, or else the values that the conditions have.
@@ -115,23 +128,20 @@ impl Lowering<'_> {
                 gaps.filling.groups.extend([key].into_iter().chain((shown != key).then_some(shown)));
             }
         }
-        let (time, mut names, mut filled) =
-            (&query.groups.as_ref().ok_or_else(|| lost("a key"))?.keys[gaps.key].of, Vec::new(), Vec::new());
+        let (time, mut filled) = (&query.groups.as_ref().ok_or_else(|| lost("a key"))?.keys[gaps.key].of, Vec::new());
         for expr in fills_of(query)? {
-            let data_type = self.note_fill(expr, &mut gaps, time)?;
-            names.push(self.name("filled"));
-            filled.push((expr.clone(), self.column(Column::new_unqualified(&names[names.len() - 1]), data_type)));
+            filled.push((expr.clone(), self.note_fill(expr, &mut gaps, time)?));
         }
         self.frame().computed.extend(filled);
         let rows = self.extend(rows, "value", gaps.values)?.plan;
         let settings = self.extend(one_row(), "setting", gaps.settings)?.plan;
         Ok(LogicalPlan::Extension(Extension {
-            node: Arc::new(GapFill::try_new(rows, settings, gaps.filling, &names)?),
+            node: Arc::new(GapFill::try_new(rows, settings, gaps.filling, &gaps.names)?),
         }))
     }
 
-    /// Adds the inputs of a call of `locf` or `interpolate`, and returns the type of its result.
-    fn note_fill(&mut self, expr: &tree::Expr, gaps: &mut Gaps, time: &Type) -> Result<arrow::datatypes::DataType> {
+    /// Adds the inputs of a call of `locf` or `interpolate`, and returns its result.
+    fn note_fill(&mut self, expr: &tree::Expr, gaps: &mut Gaps, time: &Type) -> Result<Value> {
         let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
         let mut values = self.values(&call.arguments)?;
         self.align_polymorphic(call, &mut values)?;
@@ -147,6 +157,10 @@ impl Lowering<'_> {
                     ));
                 }
             };
+            if let Some(lookup) = values.get(1).filter(|lookup| lookup.literal().is_none()) {
+                let last = self.filled(gaps, Filled::Last { value, before: None, null_is_missing }, data_type);
+                return self.or_looked_up(gaps, [&values[0], &last, lookup], null_is_missing);
+            }
             Filled::Last { value, before: gaps.look_up(values.get(1)), null_is_missing }
         } else {
             call.arguments[1..]
@@ -155,8 +169,26 @@ impl Lowering<'_> {
                 .try_for_each(|record| check_record(&record.of, time, &expr.of))?;
             Filled::Line { value, before: gaps.look_up(values.get(1)), after: gaps.look_up(values.get(2)) }
         };
+        Ok(self.filled(gaps, filled, data_type))
+    }
+
+    fn filled(&mut self, gaps: &mut Gaps, filled: Filled, data_type: DataType) -> Value {
+        let name = self.name("filled");
         gaps.filling.filled.push(filled);
-        Ok(data_type)
+        gaps.names.push(name.clone());
+        self.column(Column::new_unqualified(name), data_type)
+    }
+
+    /// Computes the lookup of `locf` above the operator, so that it fails only where a gap needs it. A second column
+    /// is filled by the same rules to find those gaps.
+    fn or_looked_up(&mut self, gaps: &mut Gaps, values: [&Value; 3], null_is_missing: bool) -> Result<Value> {
+        let [given, last, lookup] = values;
+        let value = gaps.filling.columns + gaps.values.len();
+        gaps.values.push(Value::new(when(given.expr.clone().is_not_null(), lit(false)).end()?, DataType::Boolean));
+        let before = gaps.look_up(Some(&Value::constant(true)));
+        let is_needed = self.filled(gaps, Filled::Last { value, before, null_is_missing }, DataType::Boolean);
+        let lookup = self.represent(lookup.clone(), &last.data_type)?;
+        Ok(Value::new(when(is_needed.expr, lookup.expr).otherwise(last.expr.clone())?, last.data_type.clone()))
     }
 }
 

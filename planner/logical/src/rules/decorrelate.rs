@@ -23,7 +23,7 @@ use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection};
-use datafusion::optimizer::AnalyzerRule;
+use datafusion::optimizer::{AnalyzerRule, ApplyOrder, OptimizerConfig, OptimizerRule};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
 pub(crate) use self::as_of::{AsOfJoin, filter_outer_rows};
@@ -55,6 +55,32 @@ impl AnalyzerRule for Decorrelate {
     }
 }
 
+/// Runs after expressions were simplified, since a false condition takes the outer columns beside it away.
+#[derive(Debug)]
+pub(crate) struct IdleLaterals;
+
+impl OptimizerRule for IdleLaterals {
+    fn name(&self) -> &str {
+        "idle_laterals"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::TopDown)
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, _config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        // The walk also visits the subqueries of expressions, which have this mark too, but are nobody's input.
+        if !plan.inputs().into_iter().any(|input| matches!(input, LogicalPlan::Subquery(_))) {
+            return Ok(Transformed::no(plan));
+        }
+        plan.map_children(|input| {
+            let input = without_idle_lateral(input)?;
+            let is_changed = !matches!(input, LogicalPlan::Subquery(_));
+            Ok(Transformed::new_transformed(input, is_changed))
+        })
+    }
+}
+
 /// Whether a plan has subqueries, in expressions or after LATERAL.
 fn may_change(plan: &LogicalPlan) -> Result<bool> {
     let mut found = false;
@@ -77,13 +103,8 @@ struct Walk {
 impl Walk {
     fn plan(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let plan = self.node(plan)?;
-        let plan = plan.map_nested(|subquery| {
-            if outer_columns(&subquery)?.is_empty() {
-                return self.plan(subquery).map(Transformed::yes);
-            }
-            // DataFusion turns this subquery into a join itself.
-            Ok(Transformed::no(subquery))
-        })?;
+        // A subquery that is left to DataFusion may read a view whose own subqueries are not plain.
+        let plan = plan.map_nested(|subquery| self.plan(subquery).map(Transformed::yes))?;
         plan.data.map_children(|child| self.plan(without_idle_lateral(child)?).map(Transformed::yes)).data()
     }
 

@@ -233,7 +233,12 @@ fn fits_always(from: &DataType, to: &DataType) -> bool {
         (Null, _) | (_, Utf8) => true,
         (Int16, Int32 | Int64 | Float32 | Float64) | (Int32, Int64 | Float64) | (Int64, Float64) => true,
         (Float32, Float64) => true,
-        (Int16 | Int32 | Int64, Decimal128(precision, scale)) => i16::from(*precision) - i16::from(*scale) >= 19,
+        (Int16, Decimal128(..)) => fits_always(&Decimal128(5, 0), to),
+        (Int32, Decimal128(..)) => fits_always(&Decimal128(10, 0), to),
+        (Int64, Decimal128(..)) => fits_always(&Decimal128(19, 0), to),
+        (Decimal128(digits, scale), Decimal128(to_digits, to_scale)) => {
+            scale <= to_scale && i16::from(*digits) - i16::from(*scale) <= i16::from(*to_digits) - i16::from(*to_scale)
+        }
         (Timestamp(from, _), Timestamp(to, _)) => from == to,
         _ => false,
     }

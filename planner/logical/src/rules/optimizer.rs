@@ -6,6 +6,7 @@ use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
@@ -18,6 +19,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 
 use super::bare_columns::BareColumns;
+use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::computes_earlier;
@@ -34,6 +36,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let mut rules = Vec::new();
     for rule in Optimizer::new().rules {
         rules.extend(guard_of(rule.name()));
+        rules.extend((rule.name() == DecorrelateLateralJoin::new().name()).then(|| Arc::new(IdleLaterals) as Rule));
         let pushes_filters = rule.name() == FilterPushDown::default().name();
         rules.push(ours.iter().find(|own| own.name() == rule.name()).map_or(rule, Arc::clone));
         rules.extend(pushes_filters.then(|| Arc::new(BareColumns) as Rule));

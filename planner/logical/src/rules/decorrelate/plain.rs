@@ -2,7 +2,7 @@
 //! WHERE.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{Column, JoinType, Result};
+use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
 use meridian_fragment::{PlanWalk, TreeWalk};
@@ -69,7 +69,9 @@ pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<boo
     match plan {
         LogicalPlan::Filter(filter) => {
             let mut terms = split_conjunction(&filter.predicate).into_iter();
-            let fits = |term: &Expr| !has_subquery(term) && (conditions == Conditions::Any || is_equality(term));
+            let fits = |term: &Expr| {
+                !has_subquery(term) && (conditions == Conditions::Any || is_equality(term, filter.input.schema()))
+            };
             Ok(terms.all(fits) && is_plain(&filter.input, conditions)?)
         }
         LogicalPlan::Projection(projection) => {
@@ -80,12 +82,7 @@ pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<boo
         }
         LogicalPlan::SubqueryAlias(alias) => is_plain(&alias.input, conditions),
         LogicalPlan::Subquery(subquery) => is_plain(&subquery.subquery, conditions),
-        LogicalPlan::Join(join) if join.join_type == JoinType::Inner => {
-            let names_outer = join.filter.as_ref().is_some_and(|expr| expr.contains_outer() || has_subquery(expr));
-            let is_lateral =
-                outer_columns(&join.right)?.iter().any(|(column, _)| join.left.schema().has_column(column));
-            Ok(!names_outer && !is_lateral && is_plain(&join.left, conditions)? && is_plain(&join.right, conditions)?)
-        }
+        // DataFusion loses the columns of a condition that it pulls up through a join.
         _ => Ok(false),
     }
 }
@@ -132,13 +129,20 @@ fn is_plain_aggregate(plan: &LogicalPlan) -> Result<bool> {
     }
 }
 
-/// Whether a condition names no outer column, or equates an inner expression with an outer one.
-fn is_equality(term: &Expr) -> bool {
+/// Whether a condition names no outer column, or equates an inner column with an outer expression.
+fn is_equality(term: &Expr, schema: &DFSchema) -> bool {
     if !term.contains_outer() {
         return true;
     }
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = term else { return false };
     let is_outer = |expr: &Expr| expr.contains_outer() && !expr.any_column_refs();
-    let is_inner = |expr: &Expr| !expr.contains_outer() && expr.any_column_refs();
+    // DataFusion groups by the column, so its cast must keep different values apart.
+    let is_inner = |expr: &Expr| match expr {
+        Expr::Cast(cast) => {
+            let column = cast.expr.try_as_col().and_then(|column| schema.field_from_column(column).ok());
+            cast.field.data_type().is_integer() && column.is_some_and(|field| field.data_type().is_integer())
+        }
+        expr => matches!(expr, Expr::Column(_)),
+    };
     is_outer(left) && is_inner(right) || is_inner(left) && is_outer(right)
 }

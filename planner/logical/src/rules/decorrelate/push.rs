@@ -3,6 +3,7 @@
 
 mod aggregate;
 mod first_rows;
+mod gaps;
 mod join;
 mod recursive;
 
@@ -155,6 +156,9 @@ impl<'a> Domain<'a> {
                 Some(rows) => Ok(rows),
                 None => self.beside(plan),
             },
+            LogicalPlan::Extension(extension) if let Some(node) = extension.node.as_any().downcast_ref() => {
+                self.gap_fill(node)
+            }
             other => Err(unsupported(&other.display().to_string())),
         }
     }
@@ -229,8 +233,13 @@ impl<'a> Domain<'a> {
 
     fn union(&self, union: &Union) -> Result<Pushed> {
         let mut inputs = Vec::with_capacity(union.inputs.len());
+        // DataFusion's rules look for the columns of the first input in the others too.
+        let keys = self.new_keys();
         for input in &union.inputs {
-            inputs.push(Arc::new(self.push(input)?.plan));
+            let pushed = self.push(input)?;
+            let found = key_columns(&pushed.keys).zip(&keys).map(|(column, key)| column.alias(&key.name));
+            let columns: Vec<Expr> = named(columns_of(input.schema()), &union.schema).chain(found).collect();
+            inputs.push(Arc::new(LogicalPlanBuilder::from(pushed.plan).project(columns)?.build()?));
         }
         let plan = LogicalPlan::Union(Union::try_new(inputs)?);
         self.with_keys_behind(plan, union.schema.fields().len(), &union.schema)

@@ -34,13 +34,8 @@ impl Domain<'_> {
     /// An aggregate without GROUP BY returns a row even for an empty input. So every set of keys is joined to its rows.
     /// Keys without rows get one marked row, which all aggregates ignore.
     fn one_row(&self, aggregate: &Aggregate) -> Result<Pushed> {
-        let input = self.push(&aggregate.input)?;
         let mark = self.rows.names.next("row");
-        let columns = columns_of(input.plan.schema()).into_iter().chain([lit(true).alias(&mark)]);
-        let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
-        let Pushed { plan: all, keys } = self.keys()?;
-        let matches = self.matches(&keys, &input.keys);
-        let joined = LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?;
+        let Pushed { plan: joined, keys } = self.for_all_keys(self.push(&aggregate.input)?, &mark)?;
         let is_row = Expr::Column(Column::new_unqualified(mark)).is_not_null();
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, aggregate.input.schema())?;
         let aggregates = aggregates.into_iter().map(|expr| only_of(expr, &is_row)).collect::<Result<Vec<_>>>()?;
@@ -48,6 +43,15 @@ impl Domain<'_> {
         let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(joined), groups, aggregates)?);
         let columns = columns_of(plan.schema()).into_iter().skip(keys.len()).collect();
         select(plan, columns, &aggregate.schema, keys)
+    }
+
+    /// Adds a row for each set of keys that has none. Only in those is the new column `mark` NULL.
+    pub(super) fn for_all_keys(&self, input: Pushed, mark: &str) -> Result<Pushed> {
+        let columns = columns_of(input.plan.schema()).into_iter().chain([lit(true).alias(mark)]);
+        let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
+        let Pushed { plan: all, keys } = self.keys()?;
+        let matches = self.matches(&keys, &input.keys);
+        Ok(Pushed { plan: LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?, keys })
     }
 
     pub(super) fn window(&self, window: &Window) -> Result<Pushed> {
