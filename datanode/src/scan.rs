@@ -161,7 +161,9 @@ pub async fn run_scan(
     let source = Arc::new(ChunkRows::new(requests, &work.plan, slots.into_iter().collect()));
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
     let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
-    let stream = paced(&work.plan).and_then(|plan| plan.execute(0, context)).map_err(|error| refusal_of(&error))?;
+    let stream = paced(&work.plan)
+        .and_then(|plan| meridian_fragment::execute(plan, context))
+        .map_err(|error| refusal_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));

@@ -17,6 +17,8 @@ mod leaf;
 mod metadata;
 mod trace;
 mod buckets;
+mod once;
+mod few_groups;
 mod first_rows;
 pub mod only_one;
 mod fit_numeric;
@@ -53,6 +55,7 @@ pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_
 pub use choose::choose_leaf;
 pub use codec::{decode, encode};
 pub use each_slot::EachSlotExec;
+pub use few_groups::execute;
 pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 pub use fit_numeric::FIT_NUMERIC;
 pub use functions::{is_known_aggregate, is_known_scalar};
@@ -74,4 +77,4 @@ pub use windows::{counted, is_window};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
 /// with that version, too.
-pub const FRAGMENT_VERSION: u32 = 9;
+pub const FRAGMENT_VERSION: u32 = 10;

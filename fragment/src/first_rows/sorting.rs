@@ -2,22 +2,22 @@
 //! with an operator that can spill to disk. The first row of each key is passed on.
 
 use std::collections::HashMap;
-use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
 use arrow::datatypes::SchemaRef;
 use arrow::row::{OwnedRow, RowConverter, SortField};
-use datafusion::common::{Result, exec_err, internal_err};
+use datafusion::common::{Result, internal_err};
 use datafusion::execution::memory_pool::MemoryLimit;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{LexOrdering, PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter};
-use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::StreamExt;
+
+use crate::once::plan_of;
 
 /// The first row of each key, sorted by the keys.
 pub(super) fn firsts_by_sorting(
@@ -32,9 +32,7 @@ pub(super) fn firsts_by_sorting(
         return internal_err!("first rows without a key");
     };
     let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows.map(|batch| apart(batch?))));
-    let rows = Arc::new(Once { schema: Arc::clone(&schema), rows: Mutex::new(Some(rows)) });
-    let rows = StreamingTableExec::try_new(Arc::clone(&schema), vec![rows], None, [], false, None)?;
-    let sorted = SortExec::new(sorts, Arc::new(rows)).execute(0, sorting_context(context))?;
+    let sorted = SortExec::new(sorts, plan_of(rows)?).execute(0, sorting_context(context))?;
     let firsts = sorted.map(move |batch| firsts.among(&batch?));
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, firsts)))
 }
@@ -63,32 +61,6 @@ fn sorting_context(context: &TaskContext) -> Arc<TaskContext> {
     let (session, runtime) = (context.session_id(), context.runtime_env());
     let (scalar, aggregate) = (HashMap::new(), HashMap::new());
     Arc::new(TaskContext::new(None, session, config, scalar, HashMap::new(), aggregate, HashMap::new(), runtime))
-}
-
-/// Rows of a running stream as a table that can be read once.
-struct Once {
-    schema: SchemaRef,
-    rows: Mutex<Option<SendableRecordBatchStream>>,
-}
-
-impl fmt::Debug for Once {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Once")
-    }
-}
-
-impl PartitionStream for Once {
-    fn schema(&self) -> &SchemaRef {
-        &self.schema
-    }
-
-    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner).take();
-        rows.unwrap_or_else(|| {
-            let twice = futures::stream::once(async { exec_err!("rows were read twice") });
-            Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), twice))
-        })
-    }
 }
 
 /// An empty input, which takes the place of one that is read elsewhere.

@@ -104,35 +104,50 @@ impl ScalarUDFImpl for DecimalArithmetic {
 /// The result if all values and their factors fit 64 bits. A column of one row stands for each row of the other.
 fn compute_short(op: Operator, left: &ArrayRef, right: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> {
     let rows = if left.len() == 1 { right.len() } else { left.len() };
-    let (of_left, of_right) = (short_values(left, rows)?, short_values(right, rows)?);
+    if [left, right].iter().any(|column| column.len() != rows && column.is_null(0)) {
+        return None;
+    }
+    let operands =
+        [left.as_primitive_opt::<Decimal128Type>()?.values(), right.as_primitive_opt::<Decimal128Type>()?.values()];
     let nulls =
         NullBuffer::union(left.nulls().filter(|_| left.len() == rows), right.nulls().filter(|_| right.len() == rows));
-    let pairs = of_left.iter().zip(&of_right).map(|(a, b)| (i128::from(*a), i128::from(*b)));
-    let values: Vec<i128> = if op == Operator::Multiply {
-        pairs.map(|(a, b)| a * b).collect()
-    } else {
-        let factor = |of: &ArrayRef| 10_i64.checked_pow(digits_of(data_type)?.1 - digits_of(of.data_type())?.1);
-        let (one, other) = (factor(left)?, factor(right)? * if op == Operator::Minus { -1 } else { 1 });
-        pairs.map(|(a, b)| a * i128::from(one) + b * i128::from(other)).collect()
-    };
-    Some(match data_type {
-        DataType::Decimal128(..) => column_of::<Decimal128Type>(values.into(), nulls, data_type.clone()),
-        _ => column_of::<Decimal256Type>(values.into_iter().map(i256::from_i128).collect(), nulls, data_type.clone()),
+    if op == Operator::Multiply {
+        return short_column(operands.map(|of| &of[..]), nulls, data_type, |a, b| a * b);
+    }
+    let factor = |of: &ArrayRef| 10_i64.checked_pow(digits_of(data_type)?.1 - digits_of(of.data_type())?.1);
+    let (one, other) = (factor(left)?, factor(right)? * if op == Operator::Minus { -1 } else { 1 });
+    short_column(operands.map(|of| &of[..]), nulls, data_type, |a, b| a * i128::from(one) + b * i128::from(other))
+}
+
+fn short_column(
+    operands: [&[i128]; 2],
+    nulls: Option<NullBuffer>,
+    of: &DataType,
+    op: impl Fn(i128, i128) -> i128,
+) -> Option<ArrayRef> {
+    Some(match of {
+        DataType::Decimal128(..) => column_of::<Decimal128Type>(short_results(operands, op)?.into(), nulls, of.clone()),
+        _ => {
+            let values = short_results(operands, |a, b| i256::from_i128(op(a, b)))?;
+            column_of::<Decimal256Type>(values.into(), nulls, of.clone())
+        }
     })
 }
 
-fn short_values(column: &ArrayRef, rows: usize) -> Option<Vec<i64>> {
-    let (values, mut all_fit) = (column.as_primitive_opt::<Decimal128Type>()?.values(), true);
-    let short = |value: &i128| {
-        all_fit &= i128::from(*value as i64) == *value;
-        *value as i64
+/// Computes with the low 64 bits of each value, and checks in the same pass that those are all.
+fn short_results<T>(operands: [&[i128]; 2], op: impl Fn(i128, i128) -> T) -> Option<Vec<T>> {
+    let mut lost = 0;
+    let mut result = |a: i128, b: i128| {
+        let (short_a, short_b) = (i128::from(a as i64), i128::from(b as i64));
+        lost |= ((a ^ short_a | b ^ short_b) >> 64) as u64;
+        op(short_a, short_b)
     };
-    let short: Vec<i64> = values.iter().map(short).collect();
-    match short[..] {
-        _ if !all_fit => None,
-        [constant] if rows != 1 => column.is_valid(0).then(|| vec![constant; rows]),
-        _ => Some(short),
-    }
+    let results = match operands {
+        [[a], right] => right.iter().map(|b| result(*a, *b)).collect(),
+        [left, [b]] => left.iter().map(|a| result(*a, *b)).collect(),
+        [left, right] => left.iter().zip(right).map(|(a, b)| result(*a, *b)).collect(),
+    };
+    (lost == 0).then_some(results)
 }
 
 /// Wrapping operations are exact here, since the result's type holds all results. Only values under a NULL may wrap.
