@@ -114,7 +114,7 @@ impl<'a> Drawing<'a> {
         } else if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
             self.leaf(leaf, within)
         } else {
-            details::describe(plan, &Sql { inputs: &inputs, text_of: self.text_of })
+            details::describe(plan, &Sql::new(&inputs, self.text_of))
         };
         // Readers of PostgreSQL's plans expect no operators that only move rows or compute columns.
         if (facts_of(plan.as_ref()).is_exchange || plan.is::<ProjectionExec>())
@@ -141,7 +141,7 @@ impl<'a> Drawing<'a> {
         let earlier = self.scans.entry(name.clone()).or_default();
         let alias = if *earlier == 0 { name.clone() } else { format!("{name}_{earlier}") };
         *earlier += 1;
-        let mut node = remote::leaf_node(leaf, &Sql { inputs: &[], text_of: self.text_of }).on_table(&name);
+        let mut node = remote::leaf_node(leaf, &Sql::new(&[], self.text_of)).on_table(&name);
         if alias != name {
             node.title = format!("{} {}", node.title, identifier(&alias));
         }

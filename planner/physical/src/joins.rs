@@ -9,7 +9,6 @@ use datafusion::physical_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
 use meridian_fragment::join::{Join, Plan};
 use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
 
-use crate::operators::facts_of;
 use crate::side::SideExec;
 
 mod order;
@@ -43,7 +42,7 @@ pub(crate) fn placement_of(plan: &Plan, is_on_shards: bool) -> Option<String> {
     }
     let [mut left, _] = plan.children()[..] else { return None };
     while let [input] = left.children()[..]
-        && (facts_of(left.as_ref()).is_exchange || left.name() == "SortExec")
+        && !left.is::<SideExec>()
     {
         left = input;
     }

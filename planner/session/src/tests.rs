@@ -248,7 +248,7 @@ impl Bench {
     /// The answer of `EXPLAIN (COSTS OFF)`.
     fn explain(&self, sql: &str) -> Document {
         let (_, plan) = self.plan(sql).unwrap();
-        let text_of = |value: &_| crate::query::explain::text_of(value, &self.environment.format);
+        let text_of = |value: &_, of: &_| crate::query::explain::text_of(value, of, &self.environment.format);
         let root = Drawing::new(&self.catalog.view, Shown::default(), &text_of, &[&plan]).query(&plan);
         Document { root, ..Document::default() }
     }

@@ -666,6 +666,7 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match *statement {
         Statement::Change(_)
         | Statement::Query(_)
+        | Statement::LockingQuery(_)
         | Statement::Insert(_)
         | Statement::Merge(_)
         | Statement::Execute { .. }

@@ -206,3 +206,25 @@ async fn inserts_and_merges_write_only_under_analyze() {
     sql.run("ROLLBACK; CREATE ROLE reader; SET ROLE reader").await;
     assert_eq!(sql.fail("EXPLAIN INSERT INTO devices VALUES (40)").await.0, "42501");
 }
+
+#[tokio::test]
+async fn networks_ranges_rows_and_locks_are_explained_in_sql() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE h (k int, ip inet, net cidr, ports int4range, share numrange)").await;
+    sql.run("INSERT INTO h VALUES (1, '10.0.0.1', '10.0.0.0/8', '[1,9)', '[1,2)')").await;
+    let merge = "MERGE INTO h USING h o ON h.k = o.k WHEN MATCHED THEN DELETE";
+    for (statement, expected) in [
+        ("SELECT k FROM h WHERE ip = '10.0.0.1'", "Bounds: (ip = '10.0.0.1'::inet)"),
+        ("SELECT k FROM h WHERE net >> '10.0.0.1'", "(net >> '10.0.0.1'::inet)"),
+        ("SELECT k FROM h WHERE ports && '[1,4)' AND ports @> 3", "(ports && '[1,4)'::int4range) AND (ports @> 3)"),
+        ("SELECT k FROM h WHERE share = '[1,2)'", "(share = '[1,2)'::numrange)"),
+        ("(VERBOSE) SELECT ROW(k, k + 1) FROM h", "ROW(h.k"),
+        ("(ANALYZE, COSTS OFF, TIMING OFF) SELECT k FROM h FOR UPDATE", "LockRows (actual rows=1 "),
+        ("SELECT k FROM h FOR SHARE SKIP LOCKED", "LockRows"),
+        (merge, "Placement: access node, since"),
+    ] {
+        let plan = explain(&sql, statement).await;
+        assert!(plan.contains(expected), "{statement}:\n{plan}");
+    }
+}

@@ -162,6 +162,7 @@ pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
     let columns = names(leaf.projection());
     node.add("Columns", columns.clone());
     let conditions = |Bound { column, min, max }: &Bound| {
+        let sql = sql.beside_field(leaf.table_schema().field(*column));
         let is_point = min.is_some() && min == max;
         let ends = [(if is_point { Operator::Eq } else { Operator::GtEq }, min), (Operator::LtEq, max)];
         let ends = ends.into_iter().take(if is_point { 1 } else { 2 });

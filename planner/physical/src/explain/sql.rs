@@ -16,14 +16,15 @@ use datafusion::scalar::ScalarValue;
 use meridian_fragment::KeyFilter;
 use meridian_fragment::neighbour;
 use meridian_proto::SqlType;
+use meridian_proto::packed::Packed;
 use meridian_proto::time::US_PER_DAY;
 
 use super::node::{Label, identifier};
 
 type Expr = Arc<dyn PhysicalExpr>;
 
-/// Gives a value's text in the session's formats; `None` for a value that has none.
-pub type TextOf<'a> = &'a dyn Fn(&ScalarValue) -> Option<String>;
+/// Gives the text of a value of a type in the session's formats; `None` for a value that has none.
+pub type TextOf<'a> = &'a dyn Fn(&ScalarValue, &SqlType) -> Option<String>;
 
 /// Most items of an IN list, and most characters of a constant, that are written out.
 const ITEMS_MAX: usize = 32;
@@ -36,13 +37,38 @@ const HIDDEN: char = '\u{1}';
 #[derive(Clone, Copy)]
 pub(super) struct Sql<'a> {
     pub inputs: &'a [&'a [Label]],
-    pub text_of: TextOf<'a>,
+    text_of: TextOf<'a>,
+    /// The type of constants that are held as bytes. Only the operand beside them tells it.
+    packed: Option<Packed>,
 }
 
 impl<'a> Sql<'a> {
+    pub fn new(inputs: &'a [&'a [Label]], text_of: TextOf<'a>) -> Self {
+        Self { inputs, text_of, packed: None }
+    }
+
+    /// For the constants that are compared with values of a field.
+    pub fn beside_field(&self, field: &Field) -> Self {
+        let packed = if let Some(SqlType::Packed(packed)) = SqlType::of_field(field) { Some(packed) } else { None };
+        // An address may be compared with a network.
+        Self { packed: packed.map(|of| if of == Packed::Cidr { Packed::Inet } else { of }), ..*self }
+    }
+
+    /// For the constants among these operands.
+    fn beside<'e>(&self, operands: impl IntoIterator<Item = &'e Expr>) -> Self {
+        let of_operand = |operand: &Expr| match operand.downcast_ref::<Column>() {
+            Some(column) => self.beside_field(&self.label_of(column)?.field).packed,
+            None => self.beside(operand.children()).packed,
+        };
+        let is_bytes = |operand: &&Expr| {
+            operand.downcast_ref::<ScalarFunctionExpr>().is_none_or(|call| *call.return_type() == DataType::Binary)
+        };
+        Self { packed: operands.into_iter().filter(is_bytes).find_map(of_operand), ..*self }
+    }
+
     /// Writes an expression over other columns.
     pub fn over(&self, columns: &[Label], expr: &Expr) -> String {
-        Sql { inputs: &[columns], text_of: self.text_of }.expr(expr)
+        Sql::new(&[columns], self.text_of).expr(expr)
     }
 
     pub fn expr(&self, expr: &Expr) -> String {
@@ -51,15 +77,16 @@ impl<'a> Sql<'a> {
         } else if let Some(literal) = expr.downcast_ref::<Literal>() {
             self.constant(literal.value())
         } else if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
-            self.binary(binary)
+            self.beside([binary.left(), binary.right()].into_iter().filter(|_| !binary.op().is_logic_operator()))
+                .binary(binary)
         } else if let Some(key) = KeyFilter::key_of(expr) {
             format!("({} IN (keys of the join))", self.expr(key))
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
-            self.call(call)
+            self.beside(call.args()).call(call)
         } else if let Some(case) = expr.downcast_ref::<CaseExpr>() {
             self.case(case)
         } else if let Some(list) = expr.downcast_ref::<InListExpr>() {
-            self.in_list(list)
+            self.beside([list.expr()]).in_list(list)
         } else if let Some(cast) = expr.downcast_ref::<CastExpr>() {
             format!("{}::{}", self.expr(cast.expr()), type_name(cast.cast_type()))
         } else if let Some(cast) = expr.downcast_ref::<TryCastExpr>() {
@@ -92,7 +119,15 @@ impl<'a> Sql<'a> {
 
     pub fn constant(&self, value: &ScalarValue) -> String {
         let data_type = value.data_type();
-        let Some(text) = (self.text_of)(value).filter(|_| !value.is_null()) else {
+        if let ScalarValue::Struct(row) = value
+            && !value.is_null()
+        {
+            let fields = row.columns().iter().filter_map(|field| ScalarValue::try_from_array(field, 0).ok());
+            return format!("ROW({})", fields.map(|field| self.constant(&field)).collect::<Vec<_>>().join(", "));
+        }
+        let packed = self.packed.filter(|_| data_type == DataType::Binary).map(SqlType::Packed);
+        let mut types = packed.into_iter().chain(SqlType::of_arrow(&data_type)).filter(|_| !value.is_null());
+        let Some((text, of)) = types.find_map(|of| Some(((self.text_of)(value, &of)?, of))) else {
             return if value.is_null() { "NULL".to_owned() } else { value.to_string() };
         };
         let text = shortened(text, CONSTANT_CHARS_MAX);
@@ -101,7 +136,7 @@ impl<'a> Sql<'a> {
             ScalarValue::Boolean(Some(flag)) => flag.to_string(),
             _ if is_number && text.ends_with(|last: char| last.is_ascii_digit()) => text,
             _ if data_type.is_string() => format!("'{}'", text.replace('\'', "''")),
-            _ => format!("'{}'::{}", text.replace('\'', "''"), type_name(&data_type)),
+            _ => format!("'{}'::{of}", text.replace('\'', "''")),
         }
     }
 
@@ -173,7 +208,7 @@ impl<'a> Sql<'a> {
         match (name, arguments.as_slice()) {
             (
                 "interval_order" | "jsonb_order" | "numeric_key" | "numeric_keys" | "numeric_value" | "range_key"
-                | "spread" | "typed",
+                | "spread" | "typed" | "only_one",
                 [value],
             ) => value.clone(),
             (
@@ -184,6 +219,16 @@ impl<'a> Sql<'a> {
                 let field = call.return_field(&Schema::empty());
                 format!("{value}::{}", field.map_or_else(|_| type_name(call.return_type()), |of| type_of(&of)))
             }
+            ("numeric_absolute", [value]) => format!("abs({value})"),
+            ("row_of" | "row_key", [_, fields @ ..]) => format!("ROW({})", fields.join(", ")),
+            ("record_out", [_, fields @ ..]) => format!("ROW({})::text", fields.join(", ")),
+            ("field_of", [row, place]) if let Ok(place) = place.parse::<usize>() => {
+                let made = call.args()[0].downcast_ref::<ScalarFunctionExpr>().filter(|of| of.name() == "row_of");
+                match made.and_then(|made| made.args().get(place + 1)) {
+                    Some(field) => self.expr(field),
+                    None => format!("({row}).f{}", place + 1),
+                }
+            }
             ("numeric_negate", [value]) => format!("(- {value})"),
             ("timezone", [zone, time]) => format!("({time} AT TIME ZONE {zone})"),
             ("extract", [unit, time]) => format!("EXTRACT({} FROM {time})", unit.trim_matches('\'')),
@@ -191,7 +236,7 @@ impl<'a> Sql<'a> {
             ("json_get_text", [json, path]) if is_path(&call.args()[1]) => format!("({json} #>> {path})"),
             // A third argument is the session's time zone.
             (_, [left, right, ..]) if let Some(symbol) = operator_of(name) => format!("({left} {symbol} {right})"),
-            _ => format!("{}({})", without_numbers(name), arguments.join(", ")),
+            _ => format!("{}({})", without_numbers(function_of(name)), arguments.join(", ")),
         }
     }
 
@@ -246,7 +291,7 @@ impl<'a> Sql<'a> {
             inner = format!("{inner} ORDER BY {order}");
         }
         let filter = filter.map(|filter| format!(" FILTER (WHERE {})", self.expr(filter))).unwrap_or_default();
-        format!("{}({inner}){filter}", name.strip_prefix("decimal_").unwrap_or(name))
+        format!("{}({inner}){filter}", function_of(name))
     }
 
     /// The column below the cast that gives a sum of integers its room.
@@ -313,20 +358,45 @@ fn symbol_of(op: Operator) -> String {
     }
 }
 
+/// The function that a kernel computes.
+fn function_of(kernel: &str) -> &str {
+    match kernel.split_once('_') {
+        Some(("inet", "merge" | "same_family")) | Some(("range", "merge")) => kernel,
+        Some(("range", "of")) => "range",
+        Some(("up", "to_two")) => "only_value",
+        Some(("decimal" | "inet" | "range" | "numrange", function)) => function,
+        _ => kernel,
+    }
+}
+
 /// The operator that a kernel computes.
 fn operator_of(kernel: &str) -> Option<&'static str> {
     Some(match kernel.split_once('_')? {
-        ("int" | "float" | "numeric" | "decimal" | "time" | "date" | "interval", operation) => match operation {
-            "add" => "+",
-            "subtract" | "difference" => "-",
-            "multiply" => "*",
-            "divide" => "/",
-            "modulo" => "%",
-            _ => return None,
-        },
+        ("int" | "float" | "numeric" | "decimal" | "time" | "date" | "interval" | "timetz", operation) => {
+            match operation {
+                "add" => "+",
+                "subtract" | "difference" => "-",
+                "multiply" => "*",
+                "divide" => "/",
+                "modulo" => "%",
+                _ => return None,
+            }
+        }
         ("text" | "jsonb" | "array", "concat") => "||",
         ("jsonb" | "array", "contains") => "@>",
-        ("array", "overlaps") => "&&",
+        ("range", "contains" | "has") => "@>",
+        ("array" | "inet" | "range", "overlaps") => "&&",
+        ("inet", "contains") => ">>",
+        ("inet", "covers") => ">>=",
+        ("inet", "and") => "&",
+        ("inet", "or") => "|",
+        ("inet", "add") | ("range", "union") => "+",
+        ("inet", "subtract") | ("range", "minus") => "-",
+        ("range", "intersect") => "*",
+        ("range", "before") => "<<",
+        ("range", "overleft") => "&<",
+        ("range", "overright") => "&>",
+        ("range", "adjacent") => "-|-",
         ("json", "get") => "->",
         ("json", "get_text") => "->>",
         ("jsonb", "delete") => "-",

@@ -61,7 +61,7 @@ impl Session {
         let tables: Vec<Arc<Table>> = locked.into_iter().map(|(_, table)| table).collect();
         let width = columns.len() - tables.iter().map(|table| table.schema.columns.len()).sum::<usize>();
         let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
-        let schema = plan.schema();
+        let (schema, plan) = (plan.schema(), self.watched.note(plan)?);
         let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
         let candidates = Candidates { rows, width, tables, snapshot };
         let skips_changed = !self.keeps_snapshot();

@@ -15,6 +15,7 @@ use meridian_planner_physical::joins::{StagedExec, measured};
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_syntax::statement::{ConflictTarget, Insert, InsertSource, Query, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
+use meridian_planner_syntax::statements::locking::LockingQuery;
 use meridian_planner_syntax::statements::merge::Merge;
 use meridian_planner_syntax::statements::update_delete::Change;
 use meridian_proto::SqlType;
@@ -43,6 +44,8 @@ enum Part {
     Query(Plan),
     /// A query whose rows are sent to all shards.
     Broadcast(Plan),
+    /// A query with FOR UPDATE or FOR SHARE.
+    Locked(Plan),
     /// The number of rows of VALUES.
     Values(usize),
     Write(Write),
@@ -102,6 +105,9 @@ impl Session {
                 return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
             }
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
+            Statement::LockingQuery(query) => {
+                Box::pin(self.explain_locking(options, query, parameters, cancel)).await?
+            }
             _ => {
                 self.watched = Watched { plans: options.analyze.then(Vec::new), first_started: None };
                 let explained = Box::pin(self.explain_write(options, statement, parameters, cancel)).await;
@@ -145,6 +151,26 @@ impl Session {
             execution = Some(started.elapsed() - planning);
         }
         Ok(Explained { part: Part::Query(plan), was_kept, planning: Some(planning), execution })
+    }
+
+    async fn explain_locking(
+        &mut self,
+        options: ExplainOptions,
+        query: &LockingQuery,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Explained, SqlError> {
+        let (started, catalog) = (Instant::now(), self.catalog_now(cancel).await?);
+        let mut plan = self.plan_by(&catalog, self.environment(), &query.shown, parameters, cancel).await?.plan;
+        let (planning, mut execution) = (started.elapsed(), None);
+        if options.analyze {
+            self.watched = Watched { plans: Some(Vec::new()), first_started: None };
+            let locked = self.select_locked(query, parameters, cancel).await;
+            plan = self.watched_plans().pop().unwrap_or(plan);
+            count_of(locked?).await?;
+            execution = Some(started.elapsed() - planning);
+        }
+        Ok(Explained { part: Part::Locked(plan), was_kept: false, planning: Some(planning), execution })
     }
 
     async fn explain_write(
@@ -220,7 +246,7 @@ impl Session {
     fn document(&self, options: ExplainOptions, explained: Explained) -> Document {
         let Explained { part, was_kept, planning, execution } = explained;
         let (view, format) = (self.gateway.cluster.catalog.current(), self.format());
-        let text_of = |value: &ScalarValue| text_of(value, &format);
+        let text_of = |value: &ScalarValue, of: &SqlType| text_of(value, of, &format);
         let shown =
             Shown { costs: options.costs, actuals: options.analyze, reads: options.buffers, outputs: options.verbose };
         let mut drawing = Drawing::new(&view, shown, &text_of, &part.plans());
@@ -243,7 +269,7 @@ impl Session {
 impl Part {
     fn plans(&self) -> Vec<&Plan> {
         match self {
-            Self::Query(plan) | Self::Broadcast(plan) => vec![plan],
+            Self::Query(plan) | Self::Broadcast(plan) | Self::Locked(plan) => vec![plan],
             Self::Values(_) => Vec::new(),
             Self::Write(write) => write.sources.iter().flat_map(Self::plans).collect(),
         }
@@ -253,6 +279,7 @@ impl Part {
         match self {
             Self::Query(plan) => drawing.query(plan),
             Self::Broadcast(plan) => drawing.query(plan).below("Broadcast"),
+            Self::Locked(plan) => drawing.query(plan).below("LockRows"),
             Self::Values(rows) => drawing.values(*rows),
             Self::Write(write) => {
                 let sources = write.sources.iter().map(|source| source.draw(drawing)).collect();
@@ -315,9 +342,8 @@ pub(crate) fn plan_column(options: ExplainOptions) -> OutputColumn {
     column("QUERY PLAN", if options.format == ExplainFormat::Json { SqlType::Json } else { SqlType::Text })
 }
 
-pub(crate) fn text_of(value: &ScalarValue, format: &Format) -> Option<String> {
-    let sql_type = SqlType::of_arrow(&value.data_type())?;
-    meridian_pgtypes::to_text(&sql_type, &value.cast_to(&sql_type.arrow()).ok()?.to_array().ok()?, 0, format)
+pub(crate) fn text_of(value: &ScalarValue, sql_type: &SqlType, format: &Format) -> Option<String> {
+    meridian_pgtypes::to_text(sql_type, &value.cast_to(&sql_type.arrow()).ok()?.to_array().ok()?, 0, format)
 }
 
 fn shapes_plans(parameter: &str) -> bool {
