@@ -1,16 +1,19 @@
 //! Values of sequences. A gateway reserves them in ranges, so that not every row waits for the catalog. Values that are
-//! left when it stops are lost.
+//! left when it stops are lost, and so are those that it holds when another gateway runs `setval`.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
-use meridian_proto::Refusal;
+use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::object::{Sequence, SequenceRange};
+use meridian_proto::object::{Object, Sequence, SequenceRange};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
 use meridian_proto::transfer::LAST_RESTORE;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{CatalogVersion, NodeId, Refusal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -25,6 +28,10 @@ const RANGE: u64 = 32;
 pub struct Sequences {
     /// The cluster, with the runtime for its asynchronous calls. `None` without a catalog to ask.
     catalog: Option<(Cluster, Handle)>,
+    /// This access node; `None` without a catalog.
+    node: Option<NodeId>,
+    /// Calls of [`Self::store`] so far.
+    stored_count: AtomicU64,
     inner: Mutex<Inner>,
 }
 
@@ -37,8 +44,12 @@ struct Inner {
     /// Last value that a session got from a sequence, by session and sequence.
     given: HashMap<(i32, u32), i64>,
     last: HashMap<i32, u32>,
-    /// The last restore of the cluster when the ranges were reserved.
-    restore: Option<String>,
+    /// The last restore and the last `setval` of each other access node, when the ranges were reserved.
+    recalls: Vec<String>,
+    /// The catalog version that `recalls` was read from.
+    version: CatalogVersion,
+    /// The number of times that ranges were discarded because their sequences may have moved.
+    discard_count: u64,
 }
 
 impl std::fmt::Debug for Sequences {
@@ -48,24 +59,24 @@ impl std::fmt::Debug for Sequences {
 }
 
 impl Sequences {
-    pub fn new(cluster: Cluster) -> Self {
-        Self { catalog: Handle::try_current().ok().map(|runtime| (cluster, runtime)), inner: Mutex::default() }
+    pub fn new(cluster: Cluster, node: NodeId) -> Self {
+        Self {
+            catalog: Handle::try_current().ok().map(|runtime| (cluster, runtime)),
+            node: Some(node),
+            ..Self::default()
+        }
     }
 
     /// The next `count` values of a sequence, for a session.
     pub fn next(&self, session: i32, oid: u32, count: usize) -> Result<Vec<i64>, SqlError> {
-        self.notice_restore();
+        self.notice_recalls();
         let mut values = Vec::with_capacity(count);
         while values.len() < count {
             let missing = (count - values.len()) as u64;
             let range = self.lock().take(oid, missing);
             let range = match range {
                 Some(range) => range?,
-                None => {
-                    let taken = self.allocate(oid, missing.max(RANGE))?;
-                    self.lock().ranges.insert(oid, taken);
-                    continue;
-                }
+                None => self.reserve(oid, missing)?,
             };
             values.extend((0..range.count).map(|number| range.first + range.increment * number as i64));
         }
@@ -84,10 +95,24 @@ impl Sequences {
         inner.given.get(&(session, oid)).copied()
     }
 
+    /// Stores a sequence with its new position. The same entry makes the other access nodes discard their ranges.
+    pub fn store(&self, sequence: Object) -> Result<(), SqlError> {
+        let shared_by = self.node.filter(|_| workspace_of(&sequence.namespace).is_none());
+        let (Some((cluster, _)), Some(node)) = (&self.catalog, shared_by) else {
+            return self.propose(Command::AlterObject(sequence)).map(drop);
+        };
+        // The count tells calls at one version apart. A restart begins it again, and raises the version.
+        let count = self.stored_count.fetch_add(1, Ordering::Relaxed);
+        let value = Some(format!("{} {count}", cluster.catalog.current().version()));
+        let recall = Command::SetSetting { name: last_setval(node), value };
+        self.propose(Command::Batch(vec![Command::AlterObject(sequence), recall])).map(drop)
+    }
+
     /// Restarts a sequence at `next`. Reserved values are discarded.
     pub fn restart(&self, session: i32, oid: u32, next: Option<i64>, current: Option<i64>) {
         let mut inner = self.lock();
         inner.ranges.remove(&oid);
+        inner.discard_count += 1;
         if let Some(sequence) = inner.pending.get_mut(&oid) {
             sequence.next = next;
         }
@@ -136,14 +161,35 @@ impl Sequences {
         self.lock().pending.contains_key(&oid)
     }
 
-    /// A restore may bring back a dropped sequence with its OID, and the catalog then gives its values again.
-    fn notice_restore(&self) {
+    /// Discards all ranges after another node's `setval`, and after a restore. A restore may bring back a dropped
+    /// sequence with its OID, and the catalog then gives its values again.
+    fn notice_recalls(&self) {
         let Some((cluster, _)) = &self.catalog else { return };
         let (view, mut inner) = (cluster.catalog.current(), self.lock());
-        if view.setting(LAST_RESTORE) != inner.restore.as_deref() {
-            inner.restore = view.setting(LAST_RESTORE).map(str::to_owned);
-            inner.ranges.clear();
+        if view.version() <= inner.version {
+            return;
         }
+        let others = view.nodes().filter(|node| node.role == NodeRole::Access && Some(node.id) != self.node);
+        let names = others.map(|node| last_setval(node.id)).chain([LAST_RESTORE.to_owned()]);
+        let recalls: Vec<_> = names.filter_map(|name| view.setting(&name).map(str::to_owned)).collect();
+        inner.version = view.version();
+        if inner.recalls != recalls {
+            inner.recalls = recalls;
+            inner.ranges.clear();
+            inner.discard_count += 1;
+        }
+    }
+
+    /// Gets up to `count` values from the catalog, and reserves further ones. A range that a `setval` may have
+    /// overtaken serves only this call.
+    fn reserve(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
+        let discard_count = self.lock().discard_count;
+        let mut range = self.allocate(oid, count.max(RANGE))?;
+        let (taken, mut inner) = (split_off(&mut range, count), self.lock());
+        if range.count > 0 && inner.discard_count == discard_count {
+            inner.ranges.insert(oid, range);
+        }
+        Ok(taken)
     }
 
     fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
@@ -154,7 +200,7 @@ impl Sequences {
     }
 
     /// Proposes a command and blocks until the catalog answers, since expressions are evaluated synchronously.
-    pub fn propose(&self, command: Command) -> Result<Reply, SqlError> {
+    fn propose(&self, command: Command) -> Result<Reply, SqlError> {
         let Some((cluster, runtime)) = self.catalog.clone() else {
             return Err(SqlError::new(INTERNAL_ERROR, "there is no catalog to ask for values"));
         };
@@ -184,12 +230,23 @@ impl Inner {
             return Some(pending.take(count).ok_or_else(end));
         }
         let range = self.ranges.get_mut(&oid)?;
-        let taken = SequenceRange { count: count.min(range.count), ..*range };
-        range.first = range.first.wrapping_add(range.increment.wrapping_mul(taken.count as i64));
-        range.count -= taken.count;
+        let taken = split_off(range, count);
         if range.count == 0 {
             self.ranges.remove(&oid);
         }
         Some(Ok(taken))
     }
+}
+
+/// Takes up to `count` values from the start of a range.
+fn split_off(range: &mut SequenceRange, count: u64) -> SequenceRange {
+    let taken = SequenceRange { count: count.min(range.count), ..*range };
+    range.first = range.first.wrapping_add(range.increment.wrapping_mul(taken.count as i64));
+    range.count -= taken.count;
+    taken
+}
+
+/// The setting that changes with each `setval` of an access node. One for each sequence would outlive the sequence.
+fn last_setval(node: NodeId) -> String {
+    format!("setval.last.{}", node.0)
 }

@@ -14,7 +14,6 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_syntax::name::Name;
-use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
@@ -211,7 +210,7 @@ impl SequenceFunction {
         let oid = object.oid;
         let (sequences, session) = (&self.environment.sequences, self.environment.pid);
         if !sequences.is_pending(oid) {
-            sequences.propose(Command::AlterObject(object))?;
+            sequences.store(object)?;
         }
         sequences.restart(session, oid, next, is_called.then_some(value));
         Ok(Some(value))

@@ -126,7 +126,7 @@ impl GatewayContext {
         let heavy = HeavyThreads::start(resources.threads.max(2)).map_err(|error| {
             SqlError::new(INSUFFICIENT_RESOURCES, format!("could not start the threads of queries: {error}"))
         })?;
-        let sequences = Arc::new(Sequences::new(cluster.clone()));
+        let sequences = Arc::new(Sequences::new(cluster.clone(), node));
         let peers = Peers { cluster: cluster.clone(), node };
         let backups = Runner { cluster: cluster.clone(), transactions: transactions.clone(), node, locations };
         Ok(Arc::new(Self {

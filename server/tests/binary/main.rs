@@ -68,6 +68,7 @@ mod scenarios;
 mod schema_changes;
 mod sdk;
 mod security;
+mod sequences;
 mod sessions;
 mod silence;
 mod slow_readers;
