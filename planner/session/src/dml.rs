@@ -17,4 +17,5 @@ mod decisions;
 mod merge;
 mod writable_ctes;
 pub(crate) mod copy;
+pub(crate) mod copy_points;
 mod truncate;

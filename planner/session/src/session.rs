@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::GatewayContext;
 pub use crate::dml::bound_rows::Bound;
 use crate::dml::copy::CopyState;
+pub use crate::dml::copy_points::{Rejected, is_about_row};
 use crate::query::cursors::Cursors;
 use crate::query::explain::Watched;
 use crate::routines::Code;

@@ -9,6 +9,8 @@ mod conversion;
 mod foreign;
 mod upsert;
 mod keys;
+mod stored;
+mod points;
 
 use std::sync::Arc;
 
@@ -29,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::deferral::{Deferral, Modes};
 pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Hashes, Watch};
+pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::Replaced;
 use self::unique::RowKeys;
 pub(crate) use self::upsert::{Upsert, learn_types};

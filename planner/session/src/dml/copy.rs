@@ -24,8 +24,8 @@ use crate::session::Session;
 
 /// State of a COPY FROM STDIN between its batches.
 pub(crate) struct CopyState {
-    writer: TableWriter,
-    maker: RowMaker,
+    pub(super) writer: TableWriter,
+    pub(super) maker: RowMaker,
 }
 
 impl Session {
@@ -109,6 +109,6 @@ impl Session {
     }
 }
 
-fn no_copy() -> SqlError {
+pub(super) fn no_copy() -> SqlError {
     SqlError::new(PROTOCOL_VIOLATION, "no COPY is in progress")
 }

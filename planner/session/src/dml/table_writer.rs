@@ -12,7 +12,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 use tokio_util::sync::CancellationToken;
 
-use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Upsert, Watch};
+use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
 use crate::ddl::constraints::keys_of;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -39,6 +39,8 @@ pub(crate) struct TableWriter {
     /// The table's keys, from the first rows on.
     watch: Option<Watch>,
     upsert: Option<Upsert>,
+    /// `None` unless the rows are points, which are merged into known ones.
+    pub merging: Option<Merging>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
     referenced: Option<Hashes>,
 }
@@ -65,6 +67,7 @@ impl TableWriter {
             held: Vec::new(),
             own: None,
             upsert,
+            merging: None,
             referenced,
         }
     }
@@ -91,9 +94,10 @@ impl TableWriter {
         if self.watch.is_none() {
             self.watch = checker.watch(&self.table)?;
         }
-        let Admitted { new, written, is_written } = match &mut self.watch {
-            Some(watch) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
-            None => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
+        let Admitted { new, written, is_written } = match (&mut self.watch, &mut self.merging) {
+            (Some(watch), Some(merging)) => Box::pin(checker.admit_points(watch, &self.table, &batch, merging)).await?,
+            (Some(watch), None) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
+            (None, _) => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
         };
         self.is_written = is_written;
         if let Some(referenced) = &mut self.referenced {
@@ -157,7 +161,9 @@ impl Session {
         let admitted = admitted.await;
         writer.snapshot.command = checker.command;
         writer.own = self.give_back(checker);
-        admitted
+        // Triggers drop rows and split batches, so the position of a refused row is unknown.
+        let refused = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.refused.pop());
+        admitted.and_then(|admitted| refused.map_or(Ok(admitted), |(_, error)| Err(error)))
     }
 
     /// Sends the held rows. `is_last`: the commit follows.

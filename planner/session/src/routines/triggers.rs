@@ -175,6 +175,13 @@ impl Session {
         Ok(())
     }
 
+    /// Prepares the triggers of a COPY that may also set the columns at `positions` of stored rows.
+    pub(crate) async fn begin_update(&mut self, table: &Arc<Table>, positions: &[usize]) -> Result<(), SqlError> {
+        let Some(firing) = &mut self.code.running.firing else { return Ok(()) };
+        firing.set_columns.extend(positions.iter().map(|at| (table.id, table.schema.columns[*at].name.clone())));
+        self.begin_event(table, TriggerEvent::Update).await
+    }
+
     async fn begin_event(&mut self, table: &Arc<Table>, event: TriggerEvent) -> Result<(), SqlError> {
         let firing = self.firing()?;
         if firing.events.iter().any(|(other, seen)| other.id == table.id && *seen == event) {

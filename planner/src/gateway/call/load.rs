@@ -1,14 +1,16 @@
 //! Inserts Arrow rows by way of COPY, so that privileges, defaults and constraints are those of SQL.
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
+use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_session::session::{Rejected, is_about_row};
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE, RAISE_EXCEPTION};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE};
 
 use super::Call;
 use super::statements::only;
@@ -19,13 +21,10 @@ const REJECTED_MAX: usize = 1000;
 /// Rows that are completed and sent at once. Omitted columns can make them far larger than their message.
 const PIECE_ROWS: usize = 65_536;
 /// PostgreSQL's limit. SQL would cut a longer name, and two names could become one.
-const NAME_BYTES_MAX: usize = 63;
+pub const NAME_BYTES_MAX: usize = 63;
 
 /// Names and types of the columns of a COPY that has begun.
 pub struct Target(Vec<(String, SqlType)>);
-
-/// A skipped row, by its position in the batch.
-pub type Rejected = (usize, SqlError);
 
 impl Call {
     /// Inserts all rows or none.
@@ -35,20 +34,50 @@ impl Call {
         self.finish_load().await
     }
 
-    /// Inserts the good rows in the open transaction, and returns the others in order. A piece that fails is halved
-    /// until the bad row stands alone. A piece is checked before any of it is sent, so its failure needs no rollback.
+    /// Inserts the good rows in the open transaction, and returns the others in order.
     pub async fn load_skipping(&mut self, table: &Name, rows: &RecordBatch) -> Result<Vec<Rejected>, SqlError> {
+        self.load_halving(table, rows, None).await
+    }
+
+    /// Like [`Self::load_skipping`], but a row with a known key is merged into the known row, and the skipped rows have
+    /// no order. The first `identity_count` columns tell points apart.
+    pub async fn load_points(
+        &mut self,
+        table: &Name,
+        rows: &RecordBatch,
+        identity_count: usize,
+    ) -> Result<Vec<Rejected>, SqlError> {
+        self.load_halving(table, rows, Some(identity_count)).await
+    }
+
+    /// A piece that fails is halved until the bad row stands alone. Its failure leaves nothing behind.
+    async fn load_halving(
+        &mut self,
+        table: &Name,
+        rows: &RecordBatch,
+        identity_count: Option<usize>,
+    ) -> Result<Vec<Rejected>, SqlError> {
         let count = rows.num_rows();
         let starts = (0..count.max(1)).step_by(PIECE_ROWS).rev();
         let mut pieces: Vec<_> = starts.map(|start| (start, PIECE_ROWS.min(count - start))).collect();
-        let mut rejected = Vec::new();
+        let (mut rejected, mut isolated_count) = (Vec::new(), 0);
         while let Some((start, length)) = pieces.pop() {
-            let target = self.start_load(table, rows.schema_ref()).await?;
-            match self.load_batch(&target, &rows.slice(start, length)).await {
-                Ok(()) => drop(self.finish_load().await?),
+            let (target, piece) = (self.start_load(table, rows.schema_ref()).await?, rows.slice(start, length));
+            let loaded = match identity_count {
+                Some(identity_count) => self.load_point_batch(&target, &piece, identity_count).await,
+                None => self.load_batch(&target, &piece).await.map(|()| Vec::new()),
+            };
+            match loaded {
+                Ok(skipped) => {
+                    rejected.extend(skipped.into_iter().map(|(row, error)| (start + row, error)));
+                    self.finish_load().await?;
+                }
                 Err(error) if !is_about_row(&error) || length == 0 => return Err(error),
                 Err(_) if length > 1 => pieces.extend([(start + length / 2, length.div_ceil(2)), (start, length / 2)]),
-                Err(error) if rejected.len() < REJECTED_MAX => rejected.push((start, error)),
+                Err(error) if isolated_count < REJECTED_MAX => {
+                    isolated_count += 1;
+                    rejected.push((start, error));
+                }
                 Err(error) => {
                     let message = format!("a batch has more than {REJECTED_MAX} bad rows: {}", error.message);
                     return Err(SqlError { message, ..error });
@@ -56,6 +85,17 @@ impl Call {
             }
         }
         Ok(rejected)
+    }
+
+    async fn load_point_batch(
+        &mut self,
+        target: &Target,
+        rows: &RecordBatch,
+        identity_count: usize,
+    ) -> Result<Vec<Rejected>, SqlError> {
+        let format = self.session.format();
+        let convert = |rows: &RecordBatch| target.import(rows, &format);
+        cancellable(&self.cancel, self.session.copy_points(rows, identity_count, &convert)).await
     }
 
     pub async fn start_load(&mut self, table: &Name, schema: &Schema) -> Result<Target, SqlError> {
@@ -76,10 +116,7 @@ impl Call {
         // An empty batch still has its types checked.
         for start in (0..rows.num_rows().max(1)).step_by(PIECE_ROWS) {
             let piece = rows.slice(start, PIECE_ROWS.min(rows.num_rows() - start));
-            let mut columns = Vec::with_capacity(piece.num_columns());
-            for ((name, wanted), array) in target.0.iter().zip(piece.columns()) {
-                columns.push((name, import(name, array, wanted, &format)?));
-            }
+            let columns = target.0.iter().map(|(name, _)| name).zip(target.import(&piece, &format)?);
             cancellable(&self.cancel, self.session.copy_batch(RecordBatch::try_from_iter(columns)?)).await?;
         }
         Ok(())
@@ -90,9 +127,10 @@ impl Call {
     }
 }
 
-/// Whether an error is a data exception, a violated constraint, or raised by a trigger.
-fn is_about_row(error: &SqlError) -> bool {
-    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == RAISE_EXCEPTION
+impl Target {
+    fn import(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
+        self.0.iter().zip(rows.columns()).map(|((name, wanted), array)| import(name, array, wanted, format)).collect()
+    }
 }
 
 /// The columns of a CREATE TABLE for such rows.
@@ -111,7 +149,7 @@ pub fn qualified(table: &Name) -> Result<String, SqlError> {
     Ok(parts.collect::<Result<Vec<_>, _>>()?.join("."))
 }
 
-fn identifier(name: &str) -> Result<String, SqlError> {
+pub fn identifier(name: &str) -> Result<String, SqlError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
         let message =
             format!("name {} must have 1 to {NAME_BYTES_MAX} bytes, none of them zero", quote_identifier(name));

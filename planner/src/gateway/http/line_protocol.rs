@@ -5,155 +5,166 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, TimestampMicrosecondArray, make_builder};
 use arrow::datatypes::DataType;
-use influxdb_line_protocol::{FieldValue, ParsedLine, parse_lines, split_lines};
 use meridian_client::Value;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::sqlstate::{
-    BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE,
-    PROGRAM_LIMIT_EXCEEDED,
-};
+use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::types::UTC;
+use ring::digest::{SHA256, digest};
 
-use super::points::{Group, Points, Skipped, TIME};
+use super::lines::{FieldValue, Line, Lines};
+use super::points::{Group, PointId, Points, Protocol, Skipped, TIME, check_column_count};
 
-/// Columns of all groups of a request together. Each takes some 300 bytes, however short its line is.
-const COLUMNS_MAX: usize = 100_000;
+/// The least timestamp that `auto` does not read as seconds, as in InfluxDB 3. It lies in the year 2128.
+const AUTO_SECONDS_END: u64 = 5_000_000_000;
 
 /// Lines with the same measurement, keys and types.
-struct Lines {
+struct Shape {
     table: String,
-    times: Vec<i64>,
+    tag_count: usize,
     columns: Vec<(String, Box<dyn ArrayBuilder>)>,
+    ids: Vec<PointId>,
     numbers: Vec<usize>,
 }
 
 /// Lines without a timestamp get `now_us`.
-pub fn decode(body: &[u8], precision: Option<&str>, now_us: i64) -> Result<Points, SqlError> {
-    let unit_ns = unit_ns(precision.unwrap_or_default())?;
-    let text = std::str::from_utf8(body)
-        .map_err(|error| SqlError::new(CHARACTER_NOT_IN_REPERTOIRE, format!("invalid body: {error}")))?;
-    let (mut groups, mut skipped) = (HashMap::<Vec<u8>, Lines>::new(), Skipped::default());
-    let mut column_count = 0;
-    for (number, line) in (1..).zip(split_lines(text)) {
-        let Some(parsed) = parse_lines(line.trim_end_matches('\r')).next() else { continue };
-        let parsed = parsed.map_err(malformed);
-        match parsed.and_then(|line| Ok((line.timestamp.map_or(Ok(now_us), |count| time_us(count, unit_ns))?, line))) {
-            Ok((time, mut line)) => {
-                // Some senders write the fields in another order each time.
-                line.field_set.sort_by(|left, right| left.0.cmp(&right.0));
-                let lines = groups.entry(shape(&line)).or_insert_with(|| {
-                    column_count += line.column_count();
-                    Lines::new(&line)
-                });
-                lines.push(number, time, &line);
+pub fn decode(body: &[u8], precision: &str, now_us: i64) -> Result<Points, SqlError> {
+    let unit_ns = unit_ns(precision)?;
+    let (mut shapes, mut skipped) = (HashMap::<Vec<u8>, Shape>::new(), Skipped::default());
+    let (mut column_count, mut scratch) = (0, Vec::new());
+    for (number, line) in Lines::new(body) {
+        let (time_ns, line) = match line.and_then(|line| with_time(line, unit_ns, now_us)) {
+            Ok(timed) => timed,
+            Err(error) => {
+                skipped.add(number, 1, error);
+                continue;
             }
-            Err(error) => skipped.add(number, 1, error),
-        }
-        if column_count > COLUMNS_MAX {
-            return Err(SqlError::new(
-                PROGRAM_LIMIT_EXCEEDED,
-                "a request has too many different sets of tags and fields",
-            ));
+        };
+        let id = PointId { series: series(&line, &mut scratch), time_ns };
+        write_shape(&line, &mut scratch);
+        if let Some(shape) = shapes.get_mut(&scratch) {
+            shape.push(number, id, &line);
+        } else {
+            column_count += 1 + line.tags.len() + line.fields.len();
+            check_column_count(column_count)?;
+            shapes.entry(scratch.clone()).or_insert_with(|| Shape::new(&line)).push(number, id, &line);
         }
     }
-    let mut groups = groups.into_values().map(Lines::finish).collect::<Result<Vec<_>, _>>()?;
+    let mut groups = shapes.into_values().map(Shape::finish).collect::<Result<Vec<_>, _>>()?;
     // The first line with a new field decides the column's type.
     groups.sort_by_key(|group| group.origins[0]);
-    Ok(Points { groups, skipped })
+    Ok(Points { protocol: Protocol::Lines, groups, skipped })
 }
 
-impl Lines {
-    fn new(line: &ParsedLine) -> Self {
-        let columns = keys(line).map(|(key, data_type)| (key.to_owned(), make_builder(&data_type, 0))).collect();
-        Self { table: line.series.measurement.to_string(), times: Vec::new(), columns, numbers: Vec::new() }
+impl Shape {
+    fn new(line: &Line) -> Self {
+        let tags = line.tags.iter().map(|(key, _)| (key, DataType::Utf8));
+        let keys = tags.chain(line.fields.iter().map(|(key, value)| (key, kind(value).0)));
+        Self {
+            table: line.measurement.to_string(),
+            tag_count: line.tags.len(),
+            columns: keys.map(|(key, data_type)| (key.to_string(), make_builder(&data_type, 0))).collect(),
+            ids: Vec::new(),
+            numbers: Vec::new(),
+        }
     }
 
-    fn push(&mut self, number: usize, time_us: i64, line: &ParsedLine) {
+    fn push(&mut self, number: usize, id: PointId, line: &Line) {
         self.numbers.push(number);
-        self.times.push(time_us);
+        self.ids.push(id);
         let mut columns = self.columns.iter_mut().map(|(_, column)| column.as_mut());
-        for ((_, tag), column) in line.series.tag_set.iter().flatten().zip(&mut columns) {
-            Value::append(Some(tag.as_str()), column);
+        for ((_, tag), column) in line.tags.iter().zip(&mut columns) {
+            Value::append(Some(&**tag), column);
         }
-        for ((_, field), column) in line.field_set.iter().zip(columns) {
+        for ((_, field), column) in line.fields.iter().zip(columns) {
             match field {
-                FieldValue::I64(value) => Value::append(Some(value), column),
-                FieldValue::U64(value) => Value::append(Some(value), column),
-                FieldValue::F64(value) => Value::append(Some(value), column),
-                FieldValue::String(value) => Value::append(Some(value.as_str()), column),
+                FieldValue::Integer(value) => Value::append(Some(value), column),
+                FieldValue::Unsigned(value) => Value::append(Some(value), column),
+                FieldValue::Float(value) => Value::append(Some(value), column),
+                FieldValue::Text(value) => Value::append(Some(&**value), column),
                 FieldValue::Boolean(value) => Value::append(Some(value), column),
             };
         }
     }
 
     fn finish(self) -> Result<Group, SqlError> {
-        let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(self.times).with_timezone(UTC));
+        let times = TimestampMicrosecondArray::from_iter_values(self.ids.iter().map(|id| id.time_ns.div_euclid(1000)));
+        let times: ArrayRef = Arc::new(times.with_timezone(UTC));
         let others = self.columns.into_iter().map(|(name, mut column)| (name, column.finish(), true));
         let rows =
             RecordBatch::try_from_iter_with_nullable([(TIME.to_owned(), times, false)].into_iter().chain(others))?;
-        Ok(Group { table: self.table, rows, origins: self.numbers })
+        Ok(Group { table: self.table, rows, identity_count: 1 + self.tag_count, ids: self.ids, origins: self.numbers })
     }
 }
 
-/// Names and types of a line's tags and fields.
-fn keys<'a>(line: &'a ParsedLine) -> impl Iterator<Item = (&'a str, DataType)> {
-    let tags = line.series.tag_set.iter().flatten().map(|(key, _)| (key.as_str(), DataType::Utf8));
-    tags.chain(line.field_set.iter().map(|(key, value)| (key.as_str(), kind(value).0)))
+/// The line's time in nanoseconds, and the line without a field of that name, which InfluxDB drops too. A time must fit
+/// 64 bits, so a wrong precision creates no chunks in far years.
+fn with_time(mut line: Line, unit_ns: Option<i64>, now_us: i64) -> Result<(i64, Line), SqlError> {
+    line.fields.retain(|(key, _)| key != TIME);
+    if line.fields.is_empty() {
+        return Err(SqlError::new(BAD_COPY_FILE_FORMAT, format!("expected a field other than \"{TIME}\"")));
+    }
+    let (count, unit_ns) =
+        line.timestamp.map_or((now_us, 1000), |count| (count, unit_ns.unwrap_or(likely_unit_ns(count))));
+    let time_ns =
+        count.checked_mul(unit_ns).ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))?;
+    Ok((time_ns, line))
 }
 
-/// The key of a line's group. Its separators are bytes that UTF-8 never has.
-fn shape(line: &ParsedLine) -> Vec<u8> {
-    let tags = line.series.tag_set.iter().flatten().map(|(key, _)| (key, 0xff));
-    let mut shape = line.series.measurement.as_bytes().to_vec();
-    for (key, separator) in tags.chain(line.field_set.iter().map(|(key, value)| (key, kind(value).1))) {
+/// The first half of the SHA-256 of the tags, with a zero byte after each key and each value. Tables store this hash,
+/// so it must never change.
+fn series(line: &Line, scratch: &mut Vec<u8>) -> [u8; 16] {
+    scratch.clear();
+    for text in line.tags.iter().flat_map(|(key, value)| [key, value]) {
+        scratch.extend_from_slice(text.as_bytes());
+        scratch.push(0);
+    }
+    digest(&SHA256, scratch).as_ref().first_chunk().copied().unwrap_or_default()
+}
+
+/// Writes the key of a line's shape. Its separators are bytes that UTF-8 never has.
+fn write_shape(line: &Line, shape: &mut Vec<u8>) {
+    shape.clear();
+    shape.extend_from_slice(line.measurement.as_bytes());
+    let tags = line.tags.iter().map(|(key, _)| (key, 0xff));
+    for (key, separator) in tags.chain(line.fields.iter().map(|(key, value)| (key, kind(value).1))) {
         shape.push(separator);
         shape.extend_from_slice(key.as_bytes());
     }
-    shape
 }
 
 /// A field's type, and the separator that stands for it.
 fn kind(value: &FieldValue) -> (DataType, u8) {
     match value {
-        FieldValue::I64(_) => (DataType::Int64, 0xfa),
-        FieldValue::U64(_) => (DataType::UInt64, 0xfb),
-        FieldValue::F64(_) => (DataType::Float64, 0xfc),
-        FieldValue::String(_) => (DataType::Utf8, 0xfd),
+        FieldValue::Integer(_) => (DataType::Int64, 0xfa),
+        FieldValue::Unsigned(_) => (DataType::UInt64, 0xfb),
+        FieldValue::Float(_) => (DataType::Float64, 0xfc),
+        FieldValue::Text(_) => (DataType::Utf8, 0xfd),
         FieldValue::Boolean(_) => (DataType::Boolean, 0xfe),
     }
 }
 
-fn unit_ns(precision: &str) -> Result<i128, SqlError> {
-    Ok(match precision {
-        "" | "n" | "ns" => 1,
-        "u" | "us" => 1000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
+/// `None` if the size of each timestamp tells its unit.
+fn unit_ns(precision: &str) -> Result<Option<i64>, SqlError> {
+    Ok(Some(match precision {
+        "auto" => return Ok(None),
+        "n" | "ns" | "nanosecond" => 1,
+        "u" | "us" | "microsecond" => 1000,
+        "ms" | "millisecond" => 1_000_000,
+        "s" | "second" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
         _ => {
-            return Err(SqlError::new(
-                INVALID_PARAMETER_VALUE,
-                format!("precision \"{precision}\" is none of ns, us, ms, s, m, h"),
-            ));
+            let message = format!("precision \"{precision}\" is none of ns, us, ms, s, m, h, auto");
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
-    })
+    }))
 }
 
-fn malformed(error: influxdb_line_protocol::Error) -> SqlError {
-    let message = match error {
-        // The parser's own text only names one of its functions.
-        influxdb_line_protocol::Error::GenericParsingError { .. } => {
-            "expected measurement[,tag=value...] field=value[,...] [timestamp]".to_owned()
-        }
-        other => other.to_string(),
-    };
-    SqlError::new(BAD_COPY_FILE_FORMAT, message)
-}
-
-/// The range is that of nanoseconds in 64 bits, so a wrong precision creates no chunks in far years.
-fn time_us(count: i64, unit_ns: i128) -> Result<i64, SqlError> {
-    let time_ns = i64::try_from(i128::from(count) * unit_ns)
-        .map_err(|_| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))?;
-    Ok(time_ns.div_euclid(1000))
+fn likely_unit_ns(count: i64) -> i64 {
+    match count.unsigned_abs() / AUTO_SECONDS_END {
+        0 => 1_000_000_000,
+        1..1000 => 1_000_000,
+        1000..1_000_000 => 1000,
+        _ => 1,
+    }
 }

@@ -3,8 +3,14 @@
 
 mod points;
 
+mod lines;
 mod line_protocol;
 mod remote_write;
+
+mod layout;
+mod merge;
+mod write;
+pub mod probes;
 
 use std::future::ready;
 use std::io::Read;
@@ -23,13 +29,15 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_proto::sqlstate::{
-    DATA_EXCEPTION, INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED,
+    INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED,
 };
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use self::points::{Points, Skipped};
+use self::points::Points;
+use self::probes::json_response;
+use self::write::Wishes;
 use super::call::Caller;
 
 /// The table for Prometheus's samples, unless the URL names another.
@@ -40,17 +48,29 @@ const INFLATE_STEP_BYTES: u64 = 1 << 20;
 const DISCARD_MAX: Duration = Duration::from_secs(5);
 
 pub fn routes() -> Router {
+    let lines = |usual: &'static str| {
+        post(move |Extension(caller): Extension<Arc<Caller>>, request: Request| write_lines(caller, request, usual))
+    };
     Router::new()
-        .route("/write", post(write_lines))
-        .route("/api/v2/write", post(write_lines))
+        .route("/write", lines("ns"))
+        .route("/api/v2/write", lines("ns"))
+        .route("/api/v3/write_lp", lines("auto"))
+        .route("/query", post(query).get(query))
         .route("/api/v1/write", post(write_samples))
 }
 
-async fn write_lines(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, Response> {
-    let precision = parameter(request.uri(), "precision");
-    write(caller, request, "line", move |body| line_protocol::decode(&body, precision.as_deref(), clock_us()))
-        .await
-        .map_err(response_of)
+/// `usual` is the route's precision for a request that names none.
+async fn write_lines(caller: Arc<Caller>, request: Request, usual: &str) -> Result<StatusCode, Response> {
+    let uri = request.uri().clone();
+    let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
+    let precision = given("precision").unwrap_or_else(|| usual.to_owned());
+    let wishes = Wishes {
+        schema: parameter(&uri, "schema"),
+        database: given("db").or_else(|| given("bucket")),
+        accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
+    };
+    let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us());
+    write(caller, request, wishes, decode).await.map_err(response_of)
 }
 
 async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, Response> {
@@ -60,22 +80,28 @@ async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Reque
         return Err(response_of(SqlError::unsupported("only version 1.0 of remote write is supported")));
     }
     let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    write(caller, request, "series", |body| remote_write::decode(body.into(), table)).await.map_err(response_of)
+    let wishes = Wishes { schema: parameter(request.uri(), "schema"), database: None, accepts_partial: true };
+    write(caller, request, wishes, |body| remote_write::decode(body.into(), table)).await.map_err(response_of)
 }
 
-/// `unit` is the protocol's word for the origin of a point.
+/// The statement is in the URL or in a form.
+async fn query(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<Response, Response> {
+    let in_url = parameter(request.uri(), "q");
+    let form = read_body(&caller, request).await.map_err(response_of)?;
+    let text = in_url.or_else(|| form_value(&form, "q")).unwrap_or_default();
+    probes::create_database(&caller.door, &text).await.map_err(response_of)
+}
+
 async fn write(
     caller: Arc<Caller>,
     request: Request,
-    unit: &str,
+    wishes: Wishes,
     decode: impl FnOnce(Vec<u8>) -> Result<Points, SqlError> + Send + 'static,
 ) -> Result<StatusCode, SqlError> {
-    let schema = parameter(request.uri(), "schema");
     let body = read_body(&caller, request).await?;
     let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
-    let Skipped { count, first } = caller.run(|call| Box::pin(points::write(call, schema, points))).await?;
-    let Some((origin, error)) = first else { return Ok(StatusCode::NO_CONTENT) };
-    Err(SqlError::new(DATA_EXCEPTION, format!("partial write: {count} skipped, the first in {unit} {origin}: {error}")))
+    caller.run(|call| Box::pin(write::write(call, wishes, points))).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
@@ -115,7 +141,11 @@ async fn inflate(caller: &Caller, compressed: &[u8]) -> Result<Vec<u8>, SqlError
 
 /// The value of a parameter in the URL's query.
 pub fn parameter(uri: &Uri, name: &str) -> Option<String> {
-    form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
+    form_value(uri.query()?.as_bytes(), name)
+}
+
+fn form_value(form: &[u8], name: &str) -> Option<String> {
+    form_urlencoded::parse(form).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 fn invalid_body(error: impl std::fmt::Display) -> SqlError {
@@ -136,5 +166,5 @@ pub fn response_of(error: SqlError) -> Response {
     // Clients of InfluxDB 1 read `error`, those of InfluxDB 2 `code` and `message`.
     let body = json!({ "code": code, "message": error.message, "error": error.message, "sqlstate": error.sqlstate });
     let challenge = (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"meridian\"")]);
-    (status, challenge, [(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
+    (challenge, json_response(status, &body)).into_response()
 }

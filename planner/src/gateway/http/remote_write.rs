@@ -8,12 +8,15 @@ use arrow::datatypes::{Field, Schema};
 use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED};
+use meridian_proto::sqlstate::{
+    CHARACTER_NOT_IN_REPERTOIRE, DUPLICATE_JSON_OBJECT_KEY_VALUE, INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED,
+};
 use meridian_proto::types::UTC;
 use prost::Message;
+use serde_json::map::Entry;
 use serde_json::{Map, Value};
 
-use super::points::{Group, Points, Skipped, TIME};
+use super::points::{Group, Points, Protocol, Skipped, TIME};
 
 /// The NaN by which Prometheus marks the end of a series. It is stored as NULL, so that aggregates ignore it.
 const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
@@ -40,12 +43,13 @@ struct Series {
     histograms: Vec<()>,
 }
 
+/// Texts are read as bytes, since a bad one must cost only its series.
 #[derive(Message)]
 struct Label {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    value: String,
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
 }
 
 #[derive(Message)]
@@ -75,25 +79,49 @@ pub fn decode(body: Bytes, table: String) -> Result<Points, SqlError> {
         if !series.histograms.is_empty() {
             skipped.add(number, series.histograms.len(), SqlError::unsupported("native histograms are not supported"));
         }
-        samples.push(number, series)?;
+        match labels_of(series.labels) {
+            Ok(labels) => samples.push(number, labels, &series.samples)?,
+            Err(error) if !series.samples.is_empty() => skipped.add(number, series.samples.len(), error),
+            Err(_) => {}
+        }
     }
     let groups = if samples.origins.is_empty() { Vec::new() } else { vec![samples.finish(table)?] };
-    Ok(Points { groups, skipped })
+    Ok(Points { protocol: Protocol::RemoteWrite, groups, skipped })
+}
+
+/// A label with an empty value is no label, as in Prometheus.
+fn labels_of(labels: Vec<Label>) -> Result<Map<String, Value>, SqlError> {
+    let text = |bytes| {
+        let message = "a label has an invalid byte sequence for encoding \"UTF8\"";
+        String::from_utf8(bytes).map_err(|_| SqlError::new(CHARACTER_NOT_IN_REPERTOIRE, message))
+    };
+    let mut map = Map::new();
+    for Label { name, value } in labels.into_iter().filter(|label| !label.value.is_empty()) {
+        match map.entry(text(name)?) {
+            Entry::Vacant(entry) => entry.insert(text(value)?.into()),
+            Entry::Occupied(entry) => {
+                return Err(SqlError::new(
+                    DUPLICATE_JSON_OBJECT_KEY_VALUE,
+                    format!("label \"{}\" is given twice", entry.key()),
+                ));
+            }
+        };
+    }
+    Ok(map)
 }
 
 impl Samples {
-    fn push(&mut self, number: usize, series: Series) -> Result<(), SqlError> {
-        let mut labels: Map<_, _> = series.labels.into_iter().map(|label| (label.name, label.value.into())).collect();
+    fn push(&mut self, number: usize, mut labels: Map<String, Value>, samples: &[Sample]) -> Result<(), SqlError> {
         let name = labels.remove(NAME_LABEL).unwrap_or_default();
         let (name, labels) = (name.as_str(), Value::Object(labels).to_string());
-        self.bytes += series.samples.len() * (ROW_BYTES + name.map_or(0, str::len) + labels.len());
+        self.bytes += samples.len() * (ROW_BYTES + name.map_or(0, str::len) + labels.len());
         if self.bytes > ROWS_BYTES_MAX {
             return Err(SqlError::new(
                 PROGRAM_LIMIT_EXCEEDED,
                 format!("the samples expand to more than {ROWS_BYTES_MAX} bytes"),
             ));
         }
-        for sample in series.samples {
+        for sample in samples {
             self.times.append_value(sample.time_ms);
             self.names.append_option(name);
             self.labels.append_value(&labels);
@@ -113,6 +141,7 @@ impl Samples {
         ]);
         let columns =
             vec![times, Arc::new(self.names.finish()), Arc::new(self.labels.finish()), Arc::new(self.values.finish())];
-        Ok(Group { table, rows: RecordBatch::try_new(Arc::new(schema), columns)?, origins: self.origins })
+        let rows = RecordBatch::try_new(Arc::new(schema), columns)?;
+        Ok(Group { table, identity_count: rows.num_columns() - 1, rows, ids: Vec::new(), origins: self.origins })
     }
 }

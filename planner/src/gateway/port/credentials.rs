@@ -23,7 +23,7 @@ pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
     let invalid = || {
         SqlError::new(
             INVALID_AUTHORIZATION_SPECIFICATION,
-            "the authorization must be \"Basic ...\" or \"Token role:password\"",
+            "the authorization must be \"Basic ...\", \"Token role:password\" or \"Bearer role:password\"",
         )
     };
     read_header(header.as_bytes()).ok_or_else(invalid)
@@ -32,6 +32,8 @@ pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
 fn read_header(header: &[u8]) -> Option<(String, String)> {
     let (scheme, value) = std::str::from_utf8(header).ok()?.split_once(' ')?;
     let pair = match scheme.to_ascii_lowercase().as_str() {
+        // Base64 has no colon.
+        "bearer" if value.contains(':') => value.to_owned(),
         // Some Flight clients omit the padding.
         "basic" | "bearer" => String::from_utf8(STANDARD_NO_PAD.decode(value.trim_end_matches('=')).ok()?).ok()?,
         "token" => value.to_owned(),

@@ -2,6 +2,7 @@
 //! Every request is authenticated before its body is read.
 
 mod credentials;
+mod idle;
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -10,10 +11,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{BoxError, Router};
 use futures::FutureExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -25,18 +25,21 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tracing::debug;
 
 use self::credentials::credentials;
+use self::idle::{Connections, Usage};
 use super::call::{Caller, producers};
 use super::pg::{Door, HANDSHAKE, Peer};
 use super::{grpc, http, pg};
 
 /// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
 const HTTP_IDLE_MAX: Duration = Duration::from_secs(600);
+/// Wait for a closed connection to end, before the next one is closed. A result may still be on its way.
+const ROOM_WAIT: Duration = Duration::from_millis(200);
 /// Interval of pings, by which the calls of a vanished client are found and cancelled.
 const PING_EVERY: Duration = Duration::from_secs(30);
 /// Concurrent calls of one connection. Further ones wait in the client.
@@ -61,39 +64,50 @@ pub async fn serve(door: Arc<Door>, mut connections: mpsc::Receiver<TcpStream>, 
     let turns = Arc::new(Semaphore::new(door.connections_max));
     let port = Arc::new(Port { door: Arc::clone(&door), grpc: grpc::routes(), http: http::routes(), turns });
     let expiry = tokio::spawn(producers::expire(Arc::clone(&door)));
-    let mut tasks = JoinSet::new();
+    let (mut tasks, mut open, mut waiting) = (JoinSet::new(), Connections::default(), None);
     loop {
+        if let Some(stream) = waiting.take_if(|_| tasks.len() < door.connections_max.saturating_mul(2)) {
+            tasks.spawn(Arc::clone(&port).connect(stream, open.add(door.closing.child_token())));
+        } else if waiting.is_some() {
+            open.close_longest_idle();
+        }
         tokio::select! {
             () = door.closing.cancelled() => break,
-            Some(stream) = connections.recv(), if tasks.len() < door.connections_max.saturating_mul(2) => {
-                tasks.spawn(Arc::clone(&port).connect(stream));
-            }
+            Some(stream) = connections.recv(), if waiting.is_none() => waiting = Some(stream),
+            () = sleep(ROOM_WAIT), if waiting.is_some() => {}
             Some(_) = tasks.join_next() => {}
         }
     }
-    drop(connections);
+    drop((connections, waiting));
     expiry.abort();
     pg::finish(&door, tasks, drain).await;
 }
 
 impl Port {
-    async fn connect(self: Arc<Self>, stream: TcpStream) {
+    async fn connect(self: Arc<Self>, stream: TcpStream, usage: Arc<Usage>) {
         let asked = Arc::new(Notify::new());
         let first_request = self.door.closing.run_until_cancelled(asked.notified());
         tokio::select! {
-            served = Arc::clone(&self).converse(stream, Arc::clone(&asked)) => {
+            served = Arc::clone(&self).converse(stream, Arc::clone(&asked), usage) => {
                 served.unwrap_or_else(|error| debug!(%error, "a connection ended"));
             }
             Err(_) | Ok(None) = timeout(self.door.admission.login_timeout, first_request) => debug!("a connection sent no request"),
         }
     }
 
-    async fn converse(self: Arc<Self>, stream: TcpStream, asked: Arc<Notify>) -> Result<(), BoxError> {
+    async fn converse(
+        self: Arc<Self>,
+        stream: TcpStream,
+        asked: Arc<Notify>,
+        usage: Arc<Usage>,
+    ) -> Result<(), BoxError> {
         let (socket, peer) = self.negotiate(stream).await?;
-        let (peer, closing) = (Arc::new(peer), self.door.closing.clone());
+        let (peer, closing) = (Arc::new(peer), usage.closing.clone());
         let service = tower::service_fn(move |request: Request<_>| {
             asked.notify_one();
-            Arc::clone(&self).answer(Arc::clone(&peer), request.map(Body::new)).map(Ok::<_, Infallible>).boxed()
+            let running = usage.start_request();
+            let answer = Arc::clone(&self).answer(Arc::clone(&peer), request.map(Body::new));
+            answer.inspect(move |_| drop(running)).map(Ok::<_, Infallible>).boxed()
         });
         let protocols = protocols();
         let mut connection = pin!(protocols.serve_connection(TokioIo::new(socket), TowerToHyperService::new(service)));
@@ -122,8 +136,8 @@ impl Port {
     async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request) -> Response {
         let (mut head, body) = request.into_parts();
         // InfluxDB's clients look for their server without credentials.
-        if head.uri.path() == "/ping" {
-            return StatusCode::NO_CONTENT.into_response();
+        if let Some(response) = http::probes::answer(&self.door, head.uri.path()).await {
+            return response;
         }
         let is_grpc =
             head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));

@@ -1,6 +1,7 @@
-"""Line protocol and remote write at ADDRESS, by influxdb-client and by plain requests."""
+"""Line protocol and remote write at ADDRESS, by InfluxDB's three clients and by plain requests."""
 
 import gzip
+import hashlib
 import http.client
 import json
 import os
@@ -8,18 +9,21 @@ import struct
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import influxdb
 import meridian
 import pyarrow as pa
 from influxdb_client import InfluxDBClient, Point
 from influxdb_client.client.write_api import SYNCHRONOUS
 from influxdb_client.rest import ApiException
+from influxdb_client_3 import InfluxDBClient3
+from influxdb_client_3.exceptions import InfluxDBError
 
 ADDRESS = os.environ["ADDRESS"]
 client = meridian.connect(f"http://{ADDRESS}")
 
 
 def rows(sql):
-    return [tuple(row.values()) for row in client.query(sql).to_arrow().to_pylist()]
+    return list(zip(*(column.to_pylist() for column in client.query(sql).to_arrow().columns), strict=True))
 
 
 def post(path, body, headers=None):
@@ -58,11 +62,81 @@ class Http(unittest.TestCase):
         self.assertIn(("Air q's",), rows("SELECT hypertable_name FROM timescaledb_information.hypertables"))
 
     def test_bad_lines_are_named_and_the_others_kept(self):
-        lines = ["# remark", "part v=1\r", "part v=", "part v=t", 'part v="x"', "part,v=a v=1", "", "part v=2u"]
-        status, message = post("/write?db=any", "\n".join(lines + ["part time=1", "p" * 64 + " v=1"]))
+        lines = [
+            b'# a="',
+            b"part v=1\r",
+            b"part v=",
+            b"part v=t",
+            b'part v="x"',
+            b'part s="open',
+            b"",
+            b"part,a=b v=2u",
+        ]
+        lines += [b"part time=1", b'part s="\xb0"', b"part v=1e999", b"part,a=c v=.5 "]
+        status, message = post("/write?db=any", b"\xef\xbb\xbf" + b"\n".join(lines))
         self.assertEqual(status, 400)
-        self.assertIn("partial write: 6 skipped, the first in line 3", message)
-        self.assertEqual(rows("SELECT v FROM part WHERE time > now() - INTERVAL '1 hour' ORDER BY v"), [(1,), (2,)])
+        self.assertIn("partial write: 7 skipped, the first in line 3", message)
+        self.assertEqual(
+            rows("SELECT v FROM part WHERE time > now() - INTERVAL '1 hour' ORDER BY v"), [(0.5,), (1,), (2,)]
+        )
+
+    def test_any_number_of_bad_values_costs_no_good_one(self):
+        client.execute("CREATE TABLE checked (time timestamptz, v int CHECK (v < 10))")
+        status, message = post("/write", "\n".join(f"checked v={v}" for v in [1.5, *range(1500)]))
+        self.assertEqual((status, message[:45]), (400, "partial write: 1491 skipped, the first in lin"))
+        self.assertEqual(rows("SELECT sum(v) FROM checked"), [(45,)])
+
+    def test_names_that_sql_cannot_take_follow_a_rule(self):
+        long = "x" * 53 + "ü" * 6
+        short = "x" * 53 + "_" + hashlib.sha256(long.encode()).hexdigest()[:8]
+        lines = [f"{long},a=t,time=u,_series=s a=1,b=2,time=3,{long}=4 1", f"{long} a=5 2", f"{long},b=t b=6 3"]
+        for _ in range(2):
+            self.assertEqual(post("/write?precision=s", "\n".join(lines).encode()), (204, ""))
+        self.assertEqual(
+            rows(
+                f"""SELECT a, "a::field", "b::tag", b, "time::tag", "_series::tag", {short} FROM {short} ORDER BY time"""
+            ),
+            [
+                ("t", 1, None, 2, "u", "s", 4),
+                (None, 5, None, None, None, None, None),
+                (None, None, "t", 6, None, None, None),
+            ],
+        )
+
+    def test_the_client_of_influxdb_1(self):
+        host, port = ADDRESS.split(":")
+        client.execute("CREATE SCHEMA staging")
+        for value, database in enumerate(["staging", "prod"]):
+            sender = influxdb.InfluxDBClient(host, int(port), "meridian", "", database)
+            self.assertRegex(sender.ping(), r"^\d+\.\d+")
+            sender.create_database(database)
+            sender.write_points([{"measurement": "one", "tags": {"a b": "c"}, "fields": {"v": value}, "time": 1}], "s")
+            with self.assertRaisesRegex(influxdb.exceptions.InfluxDBClientError, "read points with SQL"):
+                sender.query("SELECT * FROM one")
+            sender.close()
+        self.assertEqual(post("/api/v2/write?bucket=staging/autogen", "one v=2i"), (204, ""))
+        self.assertEqual(
+            (rows("SELECT v FROM staging.one ORDER BY v"), rows("SELECT v FROM one")), ([(0,), (2,)], [(1,)])
+        )
+
+    def test_the_client_of_influxdb_2(self):
+        with InfluxDBClient(f"http://{ADDRESS}", "none") as sender:
+            self.assertEqual((sender.health().status, sender.ready().status), ("pass", "ready"))
+        influx(Point("two").tag("path", r"\\nas\logs").field("v", 1))
+        self.assertEqual(rows("SELECT path FROM two"), [(r"\\nas\logs",)])
+
+    def test_the_client_of_influxdb_3(self):
+        login = {"host": f"http://{ADDRESS}", "database": "any", "token": "meridian:", "auth_scheme": "Bearer"}
+        with InfluxDBClient3(
+            **login, write_use_v2_api=False, write_accept_partial=False, write_timeout=60_000
+        ) as sender:
+            self.assertRegex(sender.get_server_version(), r"^\d+\.\d+")
+            sender.write("three v=1 1700000000", write_precision="s")
+            with self.assertRaisesRegex(InfluxDBError, "nothing was written: 1 skipped"):
+                sender.write(["three v=2 1", 'three v="x" 2'])
+        for zeros in [0, 3, 6, 9]:
+            self.assertEqual(post("/api/v3/write_lp?db=any", f"three w={zeros} 1700000000{'0' * zeros}"), (204, ""))
+        self.assertEqual(rows("SELECT time::text, v, w FROM three"), [("2023-11-14 22:13:20+00", 1, 9)])
 
     def test_senders_race_for_a_new_table(self):
         with ThreadPoolExecutor(4) as pool:
@@ -75,7 +149,11 @@ class Http(unittest.TestCase):
         client.execute("GRANT INSERT ON granted TO app")
         influx("granted v=2", "app:a:b")
         self.assertEqual(post("/write?u=app&p=a%3Ab", "granted v=3"), (204, ""))
-        for line, token, status in [("granted v=4", "app:x", 401), ("granted w=4", "app:a:b", 403), ("new v=4", "app:a:b", 403)]:
+        for line, token, status in [
+            ("granted v=4", "app:x", 401),
+            ("granted w=4", "app:a:b", 403),
+            ("new v=4", "app:a:b", 403),
+        ]:
             with self.assertRaises(ApiException) as caught:
                 influx(line, token)
             self.assertEqual(caught.exception.status, status)
@@ -104,12 +182,32 @@ class Http(unittest.TestCase):
     def test_stale_markers_are_null_and_histograms_reported(self):
         series = field(1, field(1, b"__name__") + field(2, b"up")) + field(1, field(1, b"job") + field(2, b"a"))
         for value in [struct.pack("<d", 1), struct.pack("<Q", 0x7FF0000000000002)]:
-            series += field(2, b"\x09" + value)
+            series += field(2, b"\x09" + value + bytes([0x10, value[0]]))
         body = pa.compress(field(1, series + field(4, b"")), "snappy", asbytes=True)
         status, message = post("/api/v1/write?table=samples", body, {"Content-Encoding": "snappy"})
         self.assertEqual((status, "native histograms" in message), (400, True))
         stored = rows("SELECT name, labels, value FROM samples ORDER BY value")
         self.assertEqual(stored, [("up", '{"job": "a"}', 1), ("up", '{"job": "a"}', None)])
+
+    def test_bad_labels_cost_their_series_and_known_samples_nothing(self):
+        def series(*labels):
+            pairs = b"".join(field(1, field(1, name) + field(2, value)) for name, value in labels)
+            return field(1, pairs + field(2, b"\x09" + struct.pack("<d", 1)))
+
+        def send(body):
+            return post(
+                "/api/v1/write?table=labelled",
+                pa.compress(body, "snappy", asbytes=True),
+                {"Content-Encoding": "snappy"},
+            )
+
+        up = (b"__name__", b"up")
+        good = series(up) + series(up, (b"a", b"")) + series((b"a", b"nameless"))
+        status, message = send(good + series(up, (b"a", b"\xb0")) + series(up, (b"a", b"1"), (b"a", b"2")))
+        self.assertEqual((status, message[:47]), (400, "partial write: 2 skipped, the first in series 4"))
+        self.assertEqual(send(good + b"".join(series(up, (b"n", b"%d" % n)) for n in range(1100))), (204, ""))
+        self.assertEqual(send(good + b"".join(series(up, (b"n", b"%d" % n)) for n in range(1200))), (204, ""))
+        self.assertEqual(rows("SELECT count(*), count(name), count(labels->>'a') FROM labelled"), [(1202, 1201, 1)])
 
 
 unittest.main()

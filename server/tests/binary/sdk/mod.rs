@@ -4,6 +4,7 @@ mod access;
 mod failover;
 mod other_clients;
 mod queries;
+mod senders;
 mod writer;
 
 #[path = "../../../../client/examples/blocking_batches.rs"]

@@ -1,4 +1,4 @@
-//! The Python package, and other people's clients: ADBC, influxdb-client and Prometheus.
+//! The Python package, and other people's clients: ADBC, those of InfluxDB, and Prometheus.
 
 use std::path::Path;
 use std::process::Command;
@@ -38,16 +38,23 @@ async fn points_arrive_over_http() {
 }
 
 #[tokio::test]
-async fn prometheus_writes_what_it_scrapes() {
+async fn repeated_points_are_merged() {
+    check("points_test.py").await;
+}
+
+#[tokio::test]
+async fn prometheus_writes_each_sample_once() {
     let (node, sql, _) = start().await;
     let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
+    // Two queues send every sample twice, at about the same time.
+    let queue = |name: &str| {
+        let url = format!("{}/api/v1/write", url(&node));
+        serde_json::json!({ "name": name, "url": url, "queue_config": { "batch_send_deadline": "200ms" } })
+    };
     let configuration = serde_json::json!({
         "global": { "scrape_interval": "1s" },
         "scrape_configs": [{ "job_name": "node", "static_configs": [{ "targets": [node.admin_address()] }] }],
-        "remote_write": [{
-            "url": format!("{}/api/v1/write", url(&node)),
-            "queue_config": { "batch_send_deadline": "200ms" },
-        }],
+        "remote_write": [queue("first"), queue("second")],
     });
     std::fs::write(folder.path().join("prometheus.yml"), configuration.to_string()).unwrap();
     let _prometheus = tokio::process::Command::new("prometheus")
@@ -60,6 +67,9 @@ async fn prometheus_writes_what_it_scrapes() {
     let up = "SELECT labels->>'job', max(value) FROM prometheus \
               WHERE name = 'up' AND time BETWEEN now() - INTERVAL '5 minutes' AND now() GROUP BY 1";
     wait_for(&sql, up, "node|1").await;
+    wait_for(&sql, "SELECT count(DISTINCT time) > 2 FROM prometheus WHERE name = 'up'", "t").await;
+    let repeated = "SELECT count(*) FROM (SELECT 1 FROM prometheus GROUP BY name, labels, time HAVING count(*) > 1) r";
+    assert_eq!(sql.one(repeated).await, "0");
     assert_eq!(sql.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "prometheus");
     node.assert_no_panic();
 }

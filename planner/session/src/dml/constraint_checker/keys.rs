@@ -51,7 +51,7 @@ struct Verdict {
 
 /// The keys of a table, and the values that the current statement has written.
 pub(crate) struct Watch {
-    keys: Vec<UniqueKey>,
+    pub(super) keys: Vec<UniqueKey>,
     /// The written values of each key.
     seen: Vec<Hashes>,
 }
@@ -148,7 +148,7 @@ impl Watch {
     }
 
     /// The hashes of rows, for each key.
-    fn hashes(&self, rows: &RecordBatch) -> Result<Vec<RowKeys>, SqlError> {
+    pub(super) fn hashes(&self, rows: &RecordBatch) -> Result<Vec<RowKeys>, SqlError> {
         self.keys.iter().map(|key| key.hashes(rows)).collect()
     }
 }

@@ -1,0 +1,159 @@
+//! Rows as points of a sender: a row whose key is known gives its values to the row that has this key. Equal values
+//! change nothing, so a repeated batch only reads. Keys are locked and looked up as for any other row (R21).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
+use arrow::compute::{SortOptions, concat_batches, take_record_batch};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::plan::Planning;
+use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::Prehashed;
+use meridian_proto::sqlstate::UNIQUE_VIOLATION;
+
+use super::keys::{Admitted, Watch};
+use super::unique::RowKeys;
+use super::{ConstraintChecker, Now};
+use crate::dml::rows::RowMaker;
+
+/// How the rows of a statement meet known ones.
+pub(crate) struct Merging {
+    /// Positions of the columns in which the rows of one point agree.
+    pub identity: Vec<usize>,
+    /// Positions of the columns that a later row of a point sets.
+    pub fields: Vec<usize>,
+    /// Whether the role may change stored rows.
+    pub may_update: bool,
+    /// Rows of the last batch that have the key of another point, or would make a change that is not allowed.
+    pub refused: Vec<(usize, SqlError)>,
+}
+
+/// The fate of a batch. Rows are numbered through: the stored ones, then the offered ones.
+#[derive(Default)]
+struct Verdict {
+    /// The last row of each new point.
+    new: Vec<u32>,
+    /// Stored rows that change, each with the last row of its point.
+    changed: Vec<(u32, u32)>,
+    /// Refused rows, each with the key that it violates.
+    refused: Vec<(usize, usize)>,
+}
+
+/// Compares rows of one batch in some columns. NULL equals NULL, and floats are compared by their bits.
+struct Likeness(Vec<DynComparator>);
+
+impl ConstraintChecker {
+    /// Changes the stored rows of known points, and returns the rows of new ones.
+    pub(crate) async fn admit_points(
+        &mut self,
+        watch: &Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        merging: &mut Merging,
+    ) -> Result<Admitted, SqlError> {
+        // The lookup must find the transaction's earlier rows, which a trigger sends one at a time.
+        self.writes.settle().await?;
+        let offered_hashes = watch.hashes(rows)?;
+        let now = if self.lock_keys(table, rows, &offered_hashes).await? { None } else { Some(self.now().await?) };
+        let stored = match &now {
+            Some(now) => self.stored_like(now, watch, table, rows, &offered_hashes).await?,
+            None => rows.slice(0, 0),
+        };
+        let (stored_count, mut hashes) = (stored.num_rows(), watch.hashes(&stored)?);
+        hashes.iter_mut().zip(offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
+        let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
+        let verdict = merging.judge(&all, stored_count, &hashes)?;
+        let format = Arc::clone(&self.environment.format);
+        let violation =
+            |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
+        merging.refused = verdict.refused.iter().map(violation).collect();
+        if let Some(now) = now.filter(|_| !verdict.changed.is_empty()) {
+            let (gone, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
+            let (gone, offered) = (rows_at(&all, gone)?, rows_at(&all, offered)?);
+            self.set_fields(&now, watch, table, gone, &offered, &merging.fields).await?;
+        }
+        let mut is_written = vec![false; rows.num_rows()];
+        verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
+        let new = if verdict.new.len() == rows.num_rows() { rows.clone() } else { rows_at(&all, verdict.new)? };
+        Ok(Admitted { written: new.clone(), new, is_written })
+    }
+
+    async fn set_fields(
+        &mut self,
+        now: &Now,
+        watch: &Watch,
+        table: &Arc<Table>,
+        gone: RecordBatch,
+        offered: &RecordBatch,
+        fields: &[usize],
+    ) -> Result<(), SqlError> {
+        let mut columns = gone.columns().to_vec();
+        fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
+        let come = {
+            let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
+            let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
+            maker.complete(&columns, gone.num_rows())?
+        };
+        let (_, gone, come) = self.fire_before(table, gone, come, &now.snapshot).await?;
+        // The batch's new rows are not sent yet, so a changed key could not be checked against them.
+        if watch.hashes(&gone)? != watch.hashes(&come)? {
+            let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
+            return Err(SqlError::new(UNIQUE_VIOLATION, message));
+        }
+        Box::pin(self.apply(table, gone, come, &now.snapshot)).await
+    }
+}
+
+impl Merging {
+    /// `hashes` has the hashes of all rows, for each key.
+    fn judge(&self, all: &RecordBatch, stored_count: usize, hashes: &[RowKeys]) -> Result<Verdict, SqlError> {
+        let (identity, fields) = (Likeness::try_new(all, &self.identity)?, Likeness::try_new(all, &self.fields)?);
+        let mut firsts = vec![HashMap::with_capacity_and_hasher(all.num_rows(), Prehashed::default()); hashes.len()];
+        let (mut lasts, mut verdict) = (vec![None; all.num_rows()], Verdict::default());
+        for row in 0..all.num_rows() {
+            let known = |key: usize| Some((key, *firsts[key].get(&hashes[key][row]?)?));
+            let Some((key, first)) = (0..hashes.len()).find_map(known) else {
+                firsts.iter_mut().zip(hashes).for_each(|(firsts, of)| firsts.extend(of[row].map(|hash| (hash, row))));
+                lasts[row] = Some(row);
+                continue;
+            };
+            if row < stored_count {
+                continue;
+            }
+            let is_allowed = if first < stored_count {
+                self.may_update || fields.are_equal(first, row)
+            } else {
+                hashes.iter().all(|of| of[first] == of[row])
+            };
+            if is_allowed && identity.are_equal(first, row) {
+                lasts[first] = Some(row);
+            } else {
+                verdict.refused.push((row, key));
+            }
+        }
+        for (first, last) in lasts.into_iter().enumerate().filter_map(|(first, last)| Some((first, last?))) {
+            if first >= stored_count {
+                verdict.new.push(last as u32);
+            } else if !fields.are_equal(first, last) {
+                verdict.changed.push((first as u32, last as u32));
+            }
+        }
+        Ok(verdict)
+    }
+}
+
+impl Likeness {
+    fn try_new(rows: &RecordBatch, positions: &[usize]) -> Result<Self, SqlError> {
+        let columns = positions.iter().map(|position| rows.column(*position));
+        Ok(Self(columns.map(|of| make_comparator(of, of, SortOptions::default())).collect::<Result<_, _>>()?))
+    }
+
+    fn are_equal(&self, left: usize, right: usize) -> bool {
+        self.0.iter().all(|compare| compare(left, right).is_eq())
+    }
+}
+
+fn rows_at(rows: &RecordBatch, numbers: Vec<u32>) -> Result<RecordBatch, SqlError> {
+    Ok(take_record_batch(rows, &UInt32Array::from(numbers))?)
+}

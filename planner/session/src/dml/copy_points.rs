@@ -1,0 +1,120 @@
+//! A COPY of points, as senders of line protocol and remote write mean them. A bad row is left out, and a row with a
+//! known key is merged into the known one. Without a key, every row is new.
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::compute::concat_batches;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::RAISE_EXCEPTION;
+
+use super::constraint_checker::Merging;
+use super::copy::{CopyState, no_copy};
+use crate::ddl::constraints::keys_of;
+use crate::session::Session;
+
+/// A skipped row, by its position in the batch.
+pub type Rejected = (usize, SqlError);
+
+/// Gives a client's rows the types of the COPY's columns.
+pub type Conversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
+
+/// The whole rows that could be made of a batch.
+#[derive(Default)]
+struct Sifted {
+    parts: Vec<RecordBatch>,
+    /// The position of each in the batch.
+    positions: Vec<usize>,
+    rejected: Vec<Rejected>,
+}
+
+impl Session {
+    /// Writes the only batch of a COPY in the open transaction, and returns the skipped rows. The first
+    /// `identity_count` columns tell points apart. After an error, nothing of the batch is written.
+    pub fn copy_points<'a>(
+        &'a mut self,
+        rows: &'a RecordBatch,
+        identity_count: usize,
+        convert: Conversion<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Rejected>, SqlError>> {
+        Box::pin(async move {
+            let mut copy = self.copy.take().ok_or_else(no_copy)?;
+            let open = self.open_mut()?;
+            let start = open.mark();
+            copy.writer.snapshot.command = open.next_command();
+            let written = self.write_points(&mut copy, rows, identity_count, convert).await;
+            match &written {
+                Ok(_) => self.copy = Some(copy),
+                Err(_) if self.code.is_firing() => self.undo_firing().await?,
+                // A changed row is sent before its foreign keys are checked.
+                Err(error) if is_about_row(error) => Box::pin(self.go_back(start)).await?,
+                Err(_) => {}
+            }
+            written
+        })
+    }
+
+    async fn write_points(
+        &mut self,
+        copy: &mut CopyState,
+        rows: &RecordBatch,
+        identity_count: usize,
+        convert: Conversion<'_>,
+    ) -> Result<Vec<Rejected>, SqlError> {
+        let Sifted { parts, positions, mut rejected } =
+            sift(rows, |part| copy.maker.complete(&convert(part)?, part.num_rows()))?;
+        let whole = match parts.as_slice() {
+            [] => return Ok(rejected),
+            [whole] => whole.clone(),
+            parts => concat_batches(parts[0].schema_ref(), parts)?,
+        };
+        if let Some(merging) = merging(copy, identity_count) {
+            if merging.may_update {
+                self.begin_update(&copy.writer.table, &merging.fields).await?;
+            }
+            copy.writer.merging = Some(merging);
+        }
+        self.send(&mut copy.writer, whole).await?;
+        let refused = copy.writer.merging.take().into_iter().flat_map(|merging| merging.refused);
+        rejected.extend(refused.map(|(row, error)| (positions[row], error)));
+        Ok(rejected)
+    }
+}
+
+/// Whether an error is a data exception, a violated constraint, or raised by a trigger.
+#[must_use]
+pub fn is_about_row(error: &SqlError) -> bool {
+    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == RAISE_EXCEPTION
+}
+
+/// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.
+fn merging(copy: &CopyState, identity_count: usize) -> Option<Merging> {
+    let (table, given) = (&copy.writer.table, &copy.maker.given);
+    keys_of(table).next()?;
+    let is_in_key =
+        |position: usize| keys_of(table).any(|(of, _)| of.columns.contains(&table.schema.columns[position].id));
+    let (identity, fields) =
+        given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(**position));
+    let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
+    Some(Merging { identity, fields, may_update, refused: Vec::new() })
+}
+
+/// Applies `complete` to the rows. A part that fails is halved until the bad row stands alone.
+fn sift(
+    rows: &RecordBatch,
+    complete: impl Fn(&RecordBatch) -> Result<RecordBatch, SqlError>,
+) -> Result<Sifted, SqlError> {
+    let (mut sifted, mut parts) = (Sifted::default(), vec![(0, rows.num_rows())]);
+    while let Some((start, length)) = parts.pop() {
+        match complete(&rows.slice(start, length)) {
+            Ok(whole) => {
+                sifted.parts.push(whole);
+                sifted.positions.extend(start..start + length);
+            }
+            Err(error) if !is_about_row(&error) || length == 0 => return Err(error),
+            Err(error) if length == 1 => sifted.rejected.push((start, error)),
+            Err(_) => parts.extend([(start + length / 2, length.div_ceil(2)), (start, length / 2)]),
+        }
+    }
+    Ok(sifted)
+}

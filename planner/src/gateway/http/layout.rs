@@ -1,0 +1,165 @@
+//! The tables of points: which column takes a tag or a field, and the DDL that creates or widens a table.
+//!
+//! A new table of line protocol has a hash of each point's tags in its key. A key of the tags themselves would have to
+//! be replaced, and checked against all rows, whenever a new tag appears.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, FixedSizeBinaryArray, Int16Array, RecordBatch};
+use arrow::datatypes::{Field, Schema};
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::schema::Column;
+use ring::digest::{SHA256, digest};
+
+use super::points::{Group, Protocol, TIME};
+use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
+
+/// The column with the hash of a point's tags.
+const SERIES: &str = "_series";
+/// The column with the nanoseconds that `time` lacks. Senders add one to keep two events of the same moment apart.
+const NANOS: &str = "_nanos";
+/// Slots of a new table on a small node. Each request visits every slot, so more would only slow it there.
+const SLOTS_MIN: u32 = 4;
+/// The age at which chunks are compressed: one chunk interval, after which few points still arrive.
+const COMPRESS_AFTER: &str = "7 days";
+/// Bytes of the hash that ends a shortened name.
+const NAME_HASH_BYTES: usize = 4;
+
+/// The columns that the points of a protocol find.
+pub struct Layout<'a> {
+    protocol: Protocol,
+    table: Option<&'a Table>,
+    has_series: bool,
+    has_nanos: bool,
+}
+
+impl<'a> Layout<'a> {
+    /// The layout of an existing relation. `table` is `None` if that is no table.
+    pub fn of(protocol: Protocol, table: Option<&'a Table>) -> Self {
+        let is_in_key = |name: &str, sql_type: SqlType| {
+            let mut keys = table.iter().flat_map(|table| &table.constraints).filter(|of| of.key().is_some());
+            column(table, name)
+                .is_some_and(|of| of.sql_type == sql_type && keys.any(|key| key.columns.contains(&of.id)))
+        };
+        Self {
+            protocol,
+            table,
+            has_series: is_in_key(SERIES, SqlType::Uuid),
+            has_nanos: is_in_key(NANOS, SqlType::Int2),
+        }
+    }
+
+    /// The group with the table's names for its columns, and with the columns that the table's key needs.
+    pub fn fit(&self, group: &Group) -> Result<Group, SqlError> {
+        if self.protocol == Protocol::RemoteWrite {
+            return Ok(group.clone());
+        }
+        let (identity, keys) = group.names();
+        let tags: Vec<_> =
+            identity[1..].iter().map(|tag| self.tag_name(tag, keys.binary_search(tag).is_ok())).collect();
+        let others = keys.iter().map(|key| self.field_name(key, &tags));
+        let names = [TIME.to_owned()].into_iter().chain(tags.iter().cloned()).chain(others);
+        let renamed =
+            group.rows.schema_ref().fields().iter().zip(names).map(|(of, name)| Field::clone(of).with_name(name));
+        let mut columns: Vec<(Field, ArrayRef)> = renamed.zip(group.rows.columns().iter().cloned()).collect();
+        let own = self.own_columns(group)?;
+        let identity_count = group.identity_count + own.len();
+        columns.splice(group.identity_count..group.identity_count, own);
+        let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
+        Ok(Group {
+            rows: RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?,
+            identity_count,
+            ..group.clone()
+        })
+    }
+
+    fn own_columns(&self, group: &Group) -> Result<Vec<(Field, ArrayRef)>, SqlError> {
+        let mut columns = Vec::<(Field, ArrayRef)>::new();
+        if self.has_series {
+            let series = FixedSizeBinaryArray::try_from_iter(group.ids.iter().map(|id| id.series))?;
+            columns.push((SqlType::Uuid.field(SERIES, true), Arc::new(series)));
+        }
+        if self.has_nanos {
+            let nanos = Int16Array::from_iter_values(
+                group.ids.iter().map(|id| i16::try_from(id.time_ns.rem_euclid(1000)).unwrap_or_default()),
+            );
+            columns.push((SqlType::Int2.field(NANOS, true), Arc::new(nanos)));
+        }
+        Ok(columns)
+    }
+
+    /// `is_field`: the line also has a field of this key.
+    fn tag_name(&self, key: &str, is_field: bool) -> String {
+        let is_no_text = |of: &Column| !matches!(of.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_));
+        self.name(key, "tag", is_field && column(self.table, &shortened(key)).is_some_and(is_no_text))
+    }
+
+    fn field_name(&self, key: &str, tag_names: &[String]) -> String {
+        self.name(key, "field", tag_names.contains(&shortened(key)))
+    }
+
+    /// A key whose name is taken gets its kind after `::`, as in InfluxQL. Once that column exists, it keeps the key.
+    fn name(&self, key: &str, kind: &str, is_taken: bool) -> String {
+        let is_reserved = key == TIME || (key == SERIES && self.has_series) || (key == NANOS && self.has_nanos);
+        let apart = shortened(&format!("{key}::{kind}"));
+        if is_taken || is_reserved || column(self.table, &apart).is_some() { apart } else { shortened(key) }
+    }
+}
+
+/// The script that creates the hypertable for a group, which is not fitted yet.
+pub fn create_table(protocol: Protocol, table: &Name, group: &Group, view: &CatalogView) -> Result<String, SqlError> {
+    let fitted = Layout { protocol, table: None, has_series: true, has_nanos: true }.fit(group)?;
+    let (identity, _) = fitted.names();
+    let (key, space, series) = match protocol {
+        // Rows that SQL inserts have no hash, and the key lets them pass.
+        Protocol::Lines => (format!("({SERIES}, {TIME}, {NANOS})"), SERIES, &identity[1..identity.len() - 1]),
+        Protocol::RemoteWrite => {
+            (format!("NULLS NOT DISTINCT ({}, {TIME})", identity[1..].join(", ")), identity[1], &identity[1..])
+        }
+    };
+    let mut fields = fitted.rows.schema_ref().fields().to_vec();
+    fields.sort_by_key(|field| [SERIES, NANOS].contains(&field.name().as_str()));
+    let columns = fields.iter().map(|field| column_definition(field)).collect::<Result<Vec<_>, _>>()?.join(", ");
+    let segment_by = literal(&series.iter().map(|name| identifier(name)).collect::<Result<Vec<_>, _>>()?.join(", "));
+    let shards: u32 = view.data_nodes().map(|node| u32::from(node.shards)).sum();
+    let (name, slots) = (qualified(table)?, shards.max(SLOTS_MIN).next_power_of_two());
+    Ok(format!(
+        "CREATE TABLE {name} ({columns}, UNIQUE {key}) WITH (tsdb.hypertable, tsdb.partition_column = '{TIME}', \
+         tsdb.hash_partitions = '{space} {slots}', tsdb.segmentby = {segment_by}); \
+         SELECT add_compression_policy({}, INTERVAL '{COMPRESS_AFTER}', if_not_exists => true)",
+        literal(&name)
+    ))
+}
+
+/// The statement that adds the columns of a fitted group.
+pub fn add_columns(table: &Name, group: &Group) -> Result<String, SqlError> {
+    let fields = group.rows.schema_ref().fields().iter().filter(|field| field.name() != TIME);
+    let actions = fields.map(|field| Ok(format!("ADD COLUMN IF NOT EXISTS {}", column_definition(field)?)));
+    Ok(format!("ALTER TABLE {} {}", qualified(table)?, actions.collect::<Result<Vec<_>, SqlError>>()?.join(", ")))
+}
+
+/// A name that is too long for SQL keeps its start, and ends with a hash of the whole. The rule must never change.
+pub fn shortened(name: &str) -> String {
+    if name.len() <= NAME_BYTES_MAX {
+        return name.to_owned();
+    }
+    let mut short = format!("{}_", &name[..name.floor_char_boundary(NAME_BYTES_MAX - 1 - 2 * NAME_HASH_BYTES)]);
+    for byte in &digest(&SHA256, name.as_bytes()).as_ref()[..NAME_HASH_BYTES] {
+        let _ = write!(short, "{byte:02x}");
+    }
+    short
+}
+
+fn column<'a>(table: Option<&'a Table>, name: &str) -> Option<&'a Column> {
+    let schema = &table?.schema;
+    schema.columns.get(schema.position(name)?)
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

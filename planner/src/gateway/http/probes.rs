@@ -1,0 +1,65 @@
+//! The questions that InfluxDB's clients ask before they write.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::write::schema_of;
+use crate::gateway::pg::Door;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The wait for the meta group, after which the node counts as unable to write. Clients give up after 5 to 10 s.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
+
+/// The answer for a path that needs no credentials; `None` for other paths.
+pub async fn answer(door: &Door, path: &str) -> Option<Response> {
+    let (good, bad) = match path {
+        "/ping" => {
+            let headers = [("x-influxdb-version", VERSION), ("x-influxdb-build", "Meridian")];
+            return Some((StatusCode::NO_CONTENT, headers).into_response());
+        }
+        "/health" => ("pass", "fail"),
+        "/ready" => ("ready", "unavailable"),
+        _ => return None,
+    };
+    let (code, status, message) = match timeout(CONFIRMATION_MAX, door.newest_catalog()).await {
+        Ok(Ok(_)) => (StatusCode::OK, good, "ready for writes"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, bad, "the meta group does not answer"),
+    };
+    let body = json!({ "name": "meridian", "status": status, "message": message, "version": VERSION, "checks": [] });
+    Some(json_response(code, &body))
+}
+
+/// Answers InfluxQL's CREATE DATABASE. It creates no schema: Telegraf sends it at every start, and its points would
+/// leave the tables that they have in `public`.
+pub async fn create_database(door: &Door, query: &str) -> Result<Response, SqlError> {
+    let message = "/query takes only CREATE DATABASE: read points with SQL";
+    let database = created_database(query).ok_or_else(|| SqlError::new(SYNTAX_ERROR, message))?;
+    let schema = schema_of(database, &*door.newest_catalog().await?);
+    let text = format!("points of database \"{database}\" go to schema \"{schema}\"");
+    let result = json!({ "statement_id": 0, "messages": [{ "level": "info", "text": text }] });
+    Ok(json_response(StatusCode::OK, &json!({ "results": [result] })))
+}
+
+pub fn json_response(status: StatusCode, body: &Value) -> Response {
+    (status, [(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
+}
+
+/// `None` for another statement, and for a retention policy, which would not be kept.
+fn created_database(query: &str) -> Option<&str> {
+    let mut rest = query.trim().trim_end_matches(';').trim_end();
+    for keyword in ["CREATE", "DATABASE"] {
+        let (word, after) = rest.split_once(char::is_whitespace)?;
+        rest = word.eq_ignore_ascii_case(keyword).then_some(after.trim_start())?;
+    }
+    match rest.strip_prefix('"') {
+        Some(quoted) => quoted.strip_suffix('"').filter(|name| !name.replace("\\\"", "").contains('"')),
+        None => Some(rest).filter(|name| !name.contains(char::is_whitespace)),
+    }
+}

@@ -1,0 +1,170 @@
+//! Writes the points of an HTTP request in one transaction. Missing hypertables and columns are created first, with
+//! the caller's privileges. Senders discard a refused request, so bad points are skipped and the others are kept.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_client::cluster::CatalogView;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::PUBLIC;
+use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::sqlstate::{
+    DATA_EXCEPTION, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, SERIALIZATION_FAILURE, TOO_MANY_COLUMNS, UNDEFINED_COLUMN,
+    UNDEFINED_TABLE,
+};
+
+use super::layout::{Layout, add_columns, create_table, shortened};
+use super::merge::{United, select, unite};
+use super::points::{Group, Points, Protocol, Skipped};
+use crate::gateway::call::Call;
+use crate::gateway::call::statements::{Output, Script};
+
+/// Attempts of a step that meets another request's change of the same table or points.
+const ATTEMPTS: usize = 8;
+
+/// The parameters of a request that concern all its points.
+pub struct Wishes {
+    pub schema: Option<String>,
+    /// InfluxDB's database or bucket.
+    pub database: Option<String>,
+    /// Whether the good points are kept if there are bad ones.
+    pub accepts_partial: bool,
+}
+
+/// A table that has all columns of its groups.
+struct Prepared {
+    name: Name,
+    /// The definition that the groups are fitted to.
+    table: Option<Arc<Table>>,
+    groups: Vec<Group>,
+}
+
+pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<(), SqlError> {
+    let schema = match (wishes.schema, &wishes.database) {
+        (Some(schema), _) => schema,
+        (None, Some(database)) => schema_of(database, &*call.door.newest_catalog().await?).to_owned(),
+        (None, None) => PUBLIC.to_owned(),
+    };
+    for _ in 1..ATTEMPTS {
+        match attempt(call, &schema, &points, wishes.accepts_partial).await {
+            Err(error) if error.sqlstate.starts_with("40") => call.session.on_error().await,
+            result => return result,
+        }
+    }
+    attempt(call, &schema, &points, wishes.accepts_partial).await
+}
+
+/// The schema with the name of a database, or else `public`. A bucket may name a retention policy after a slash.
+pub fn schema_of<'a>(database: &'a str, view: &CatalogView) -> &'a str {
+    let exists = |name: &&str| view.objects().any(|of| matches!(of.kind, ObjectKind::Schema) && of.name == *name);
+    [Some(database), database.split('/').next()].into_iter().flatten().find(exists).unwrap_or(PUBLIC)
+}
+
+async fn attempt(call: &mut Call, schema: &str, points: &Points, accepts_partial: bool) -> Result<(), SqlError> {
+    let mut skipped = points.skipped.clone();
+    let tables = prepare_tables(call, schema, points, &mut skipped).await?;
+    call.session.begin_implicit().await;
+    for prepared in &tables {
+        let inserted = insert(call, prepared, &mut skipped).await;
+        // The groups may not fit a table that has taken the name, or has lost a column.
+        let is_replaced = table_now(call, &prepared.name).map(|of| of.id) != prepared.table.as_ref().map(|of| of.id);
+        if is_replaced || inserted.as_ref().is_err_and(|error| error.sqlstate == UNDEFINED_COLUMN) {
+            return Err(changed(&prepared.name));
+        }
+        inserted?;
+    }
+    call.session.end_implicit(accepts_partial || skipped.count == 0).await?;
+    let Skipped { count, first: Some((origin, error)) } = skipped else { return Ok(()) };
+    let (start, unit) = (if accepts_partial { "partial write" } else { "nothing was written" }, points.protocol.unit());
+    Err(SqlError::new(DATA_EXCEPTION, format!("{start}: {count} skipped, the first in {unit} {origin}: {error}")))
+}
+
+/// Returns the tables by name. Requests that lock them in the same order seldom deadlock.
+async fn prepare_tables(
+    call: &mut Call,
+    schema: &str,
+    points: &Points,
+    skipped: &mut Skipped,
+) -> Result<Vec<Prepared>, SqlError> {
+    let name_of = |table: &str| Name { schema: Some(schema.to_owned()), name: shortened(table) };
+    let mut ready = BTreeMap::<&str, Vec<&Group>>::new();
+    for group in &points.groups {
+        match prepare(call, points.protocol, &name_of(&group.table), group).await {
+            Ok(()) => ready.entry(&group.table).or_default().push(group),
+            Err(error) if is_about_group(&error) => skipped.add(group.origins[0], group.origins.len(), error),
+            Err(error) => return Err(error),
+        }
+    }
+    let mut tables = Vec::new();
+    for (name, groups) in ready.into_iter().map(|(table, groups)| (name_of(table), groups)) {
+        let table = table_now(call, &name);
+        let layout = Layout::of(points.protocol, table.as_deref());
+        let groups = groups.into_iter().map(|group| layout.fit(group)).collect::<Result<_, _>>()?;
+        tables.push(Prepared { name, table, groups });
+    }
+    Ok(tables)
+}
+
+/// Makes the table fit a group. A load of no rows tells what is missing.
+async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group) -> Result<(), SqlError> {
+    let fit = |call: &Call| Layout::of(protocol, table_now(call, name).as_deref()).fit(group);
+    for _ in 0..ATTEMPTS {
+        let (before, fitted) = (table_now(call, name), fit(call)?);
+        let loaded = call.load(name, &fitted.rows.slice(0, 0)).await;
+        // The load has brought this node's catalog up to date.
+        if table_now(call, name) != before && fit(call)?.rows.schema() != fitted.rows.schema() {
+            continue;
+        }
+        let sql = match loaded {
+            Err(error) if error.sqlstate == UNDEFINED_TABLE => create_table(protocol, name, group, &view(call))?,
+            Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(name, &fitted)?,
+            result => return result.map(drop),
+        };
+        if let Err(error) = call.run_script(Script { sql, parameters: None }, Output::default()).await {
+            call.session.on_error().await;
+            if !matches!(error.sqlstate.as_str(), DUPLICATE_TABLE | SERIALIZATION_FAILURE) {
+                return Err(error);
+            }
+        }
+    }
+    match call.load(name, &fit(call)?.rows.slice(0, 0)).await {
+        Err(error) if error.sqlstate == UNDEFINED_COLUMN => Err(changed(name)),
+        result => result.map(drop),
+    }
+}
+
+async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> Result<(), SqlError> {
+    let (mut alone, united) = unite(&prepared.groups, prepared.table.as_deref())?;
+    let mut suspects = Vec::new();
+    for United { group, lines } in united {
+        let rejected = call.load_points(&prepared.name, &group.rows, group.identity_count).await?;
+        suspects.extend(rejected.into_iter().flat_map(|(row, _)| &lines[row]).copied());
+    }
+    // One bad line must not cost the other lines of its point.
+    alone.extend(select(&prepared.groups, suspects)?);
+    for group in alone {
+        for (row, error) in call.load_points(&prepared.name, &group.rows, group.identity_count).await? {
+            skipped.add(group.origins[row], 1, error);
+        }
+    }
+    Ok(())
+}
+
+fn view(call: &Call) -> Arc<CatalogView> {
+    call.door.context.cluster.catalog.current()
+}
+
+fn table_now(call: &Call, name: &Name) -> Option<Arc<Table>> {
+    view(call).table_by_name(name.schema.as_deref()?, &name.name).cloned()
+}
+
+fn changed(table: &Name) -> SqlError {
+    SqlError::new(SERIALIZATION_FAILURE, format!("table \"{}\" was changed", table.name))
+}
+
+/// Whether the names or types of a group are at fault. Missing privileges fail the whole request instead.
+fn is_about_group(error: &SqlError) -> bool {
+    (error.sqlstate.starts_with("42") && error.sqlstate != INSUFFICIENT_PRIVILEGE) || error.sqlstate == TOO_MANY_COLUMNS
+}
