@@ -4,7 +4,7 @@
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
-//! `sdk` loads and reads over gRPC. `catalog` measures the catalog of a large cluster.
+//! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster.
 //! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
 
 pub mod digest;
@@ -23,6 +23,7 @@ pub mod process;
 pub mod backup;
 pub mod queries;
 pub mod sdk;
+pub mod points;
 
 #[cfg(feature = "catalog")]
 pub mod catalog;

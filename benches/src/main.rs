@@ -11,7 +11,7 @@ use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
 use benches::tsbs::{Generator, Workload};
-use benches::{changes, compress, hypertables, ingest, mixed, planning, process, queries, report, sdk};
+use benches::{changes, compress, hypertables, ingest, mixed, planning, points, process, queries, report, sdk};
 use clap::{Args, Parser, Subcommand};
 use meridian_client::WriterOptions;
 use tokio::runtime::{Builder, Runtime};
@@ -184,6 +184,16 @@ enum Command {
         columns: String,
         #[arg(long, default_value_t = 5)]
         runs: usize,
+    },
+    /// Loads the workload into a new table `cpu` as line protocol, and repeats every batch.
+    Points {
+        #[command(flatten)]
+        server: GrpcServer,
+        #[command(flatten)]
+        shape: Shape,
+        /// Lines of one request; the default is Telegraf's.
+        #[arg(long, default_value_t = 1000)]
+        batch_rows: usize,
     },
     /// Starts a node in a temporary folder: time until SQL, idle CPU, idle memory.
     Idle {
@@ -362,6 +372,9 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::SdkRead { server, columns, runs } => {
             report::print(&sdk::read(&server.url, &columns, runs.max(1)).await?, server.json);
+        }
+        Command::Points { server, shape, batch_rows } => {
+            report::print(&points::run(&server.url, shape.workload(), batch_rows.max(1)).await?, server.json);
         }
         Command::Idle { binary, seconds, json } => {
             report::print(&process::run(binary, Duration::from_secs(seconds)).await?, json);

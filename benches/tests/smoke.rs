@@ -66,6 +66,14 @@ fn the_sdk_is_measured_in_both_directions() {
 }
 
 #[test]
+fn repeated_points_are_measured_beside_new_ones() {
+    let node = benches::process::TestNode::start().unwrap();
+    let found = figures(&["points", "--url", &node.grpc_url().unwrap(), "--hosts=10", "--hours=1"]);
+    assert_eq!(value(&found, "rows"), 3600.0);
+    assert!(value(&found, "known over new") > 0.0);
+}
+
+#[test]
 fn statements_of_others_are_timed_one_by_one() {
     let node = benches::process::TestNode::start().unwrap();
     let timed = |statements: &str| {
