@@ -34,7 +34,7 @@ const NAME_HASH_BYTES: usize = 4;
 pub struct Layout<'a> {
     protocol: Protocol,
     table: Option<&'a Table>,
-    has_series: bool,
+    pub has_series: bool,
     has_nanos: bool,
 }
 

@@ -44,7 +44,17 @@ struct Prepared {
 pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<(), SqlError> {
     let schema = match (wishes.schema, &wishes.database) {
         (Some(schema), _) => schema,
-        (None, Some(database)) => schema_of(database, &*call.door.newest_catalog().await?).to_owned(),
+        (None, Some(database)) => {
+            let view = call.door.newest_catalog().await?;
+            let schema = schema_of(database, &view);
+            // Released versions ignored the database, and their senders must go on writing to the same tables.
+            let is_older = |name: String| {
+                let has_no_series = |table: &Arc<Table>| !Layout::of(points.protocol, Some(table)).has_series;
+                view.table_by_name(schema, &name).is_none()
+                    && view.table_by_name(PUBLIC, &name).is_some_and(has_no_series)
+            };
+            if points.groups.iter().any(|group| is_older(shortened(&group.table))) { PUBLIC } else { schema }.to_owned()
+        }
         (None, None) => PUBLIC.to_owned(),
     };
     for _ in 1..ATTEMPTS {

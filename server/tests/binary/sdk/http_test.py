@@ -114,6 +114,9 @@ class Http(unittest.TestCase):
             with self.assertRaisesRegex(influxdb.exceptions.InfluxDBClientError, "read points with SQL"):
                 sender.query("SELECT * FROM one")
             sender.close()
+        client.execute("CREATE TABLE older (time timestamptz NOT NULL, v bigint)")
+        self.assertEqual(post("/write?db=staging", "older v=7i"), (204, ""))
+        self.assertEqual(rows("SELECT v FROM older"), [(7,)])
         self.assertEqual(post("/api/v2/write?bucket=staging/autogen", "one v=2i"), (204, ""))
         self.assertEqual(
             (rows("SELECT v FROM staging.one ORDER BY v"), rows("SELECT v FROM one")), ([(0,), (2,)], [(1,)])
