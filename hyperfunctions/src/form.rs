@@ -46,6 +46,7 @@ pub(crate) enum Kind {
     Timestamptz,
     Interval,
     Bytes,
+    Uuid,
     /// text[]
     Texts,
     /// jsonb, kept as text in normal form. The binder converts arguments to it.
@@ -58,6 +59,10 @@ pub(crate) enum Kind {
     Doubles,
     /// timestamptz[], as a result.
     Timestamptzs,
+    /// bigint[], as a result.
+    BigInts,
+    /// interval[], as a result.
+    Intervals,
     /// An array of any type.
     Array,
     /// A value of any type.
@@ -124,6 +129,9 @@ impl Kind {
             Self::Timestamptz => DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from("UTC"))),
             Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
             Self::Bytes => DataType::Binary,
+            Self::Uuid => SqlType::Uuid.arrow(),
+            Self::BigInts => DataType::new_list(DataType::Int64, true),
+            Self::Intervals => DataType::new_list(Self::Interval.arrow()?, true),
             Self::Texts => texts(),
             Self::Doubles => DataType::new_list(DataType::Float64, true),
             Self::Timestamptzs => DataType::new_list(Self::Timestamptz.arrow()?, true),
@@ -178,7 +186,8 @@ impl Kind {
                 Decimal128(..) | Decimal256(..) | LargeBinary => return Some(data_type.clone()),
                 _ => false,
             },
-            Self::Keys | Self::Doubles | Self::Timestamptzs => false,
+            Self::Keys | Self::Doubles | Self::Timestamptzs | Self::BigInts | Self::Intervals => false,
+            Self::Uuid => *data_type == SqlType::Uuid.arrow(),
             Self::Date => matches!(data_type, Date32 | Date64),
             Self::Time => matches!(data_type, DataType::Time32(_) | DataType::Time64(_)),
             Self::Timestamp => matches!(data_type, Timestamp(_, None)),

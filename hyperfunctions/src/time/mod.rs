@@ -18,6 +18,7 @@ pub mod times;
 pub(crate) mod truncate;
 pub(crate) mod grid;
 pub mod steps;
+mod uuids;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         gaps::functions(),
         times::functions(),
         truncate::functions(),
+        uuids::functions(),
         vec![Arc::new(ScalarUDF::from(time_bucket::TimeBucket::default()))],
     ]
     .concat()

@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, ListArray, PrimitiveArray};
+use arrow::array::{ArrayRef, AsArray, ListArray};
 use arrow::compute::cast;
-use arrow::datatypes::{ArrowPrimitiveType, Float64Type, Int64Type, TimestampMicrosecondType};
-use datafusion::common::Result;
+use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type, TimestampMicrosecondType};
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 
+use super::courses::{self, TREND_ORIGIN};
 use super::points::{Point, US_PER_SECOND};
-use super::summary::Summary::{self, Candle, Counter, Distinct, Points, Sketch, Statistics, Weighted};
+use super::reading::{each, option, rows, typed};
+use super::statistics;
+use super::summary::Summary::{self, Candle, Counter, Digest, Distinct, Pairs, Points, Sketch, Statistics, Weighted};
 use crate::failures::refusal;
 use crate::form::Kind::{self, BigInt, Bytes, Double, Text, Timestamptz};
-use crate::form::{self, Form, all_valid, texts_of};
+use crate::form::{self, Form};
 
 /// Accessors whose names aggregates have, too. A planner that knows the argument's type calls them by these names.
 pub const STATS_SUM: &str = "stats_sum";
@@ -44,6 +47,19 @@ macro_rules! time {
     ($name:expr, $($arms:tt)+) => { accessor!($name, Timestamptz, TimestampMicrosecondType, $($arms)+) };
 }
 
+/// An accessor that may name a method, `sample` or `population`. `$read` gets the part and the divisor for the method.
+macro_rules! by_method {
+    ($name:expr, $kind:pat => $part:expr, $read:expr) => {{
+        fn run(columns: &[ArrayRef]) -> Result<ArrayRef> {
+            each::<Float64Type>(columns, 0, |summary, row| match summary {
+                $kind => divisor($part, option(columns, 1, row).as_deref())?.map(|by| $read($part, by)).transpose(),
+                other => Err(other.lacks($name)),
+            })
+        }
+        ($name, &[Form::new(&[Bytes], Double, run), Form::new(&[Bytes, Text], Double, run)])
+    }};
+}
+
 static ACCESSORS: &[(&str, &[Form])] = &[
     number!("delta", Counter(of) => of.delta()),
     number!("increase", Counter(of) => of.delta()),
@@ -60,15 +76,42 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     number!("last_val", Counter(of) => of.last.value, Weighted(of) => of.last.value),
     time!("first_time", Counter(of) => of.first.time, Weighted(of) => of.first.time),
     time!("last_time", Counter(of) => of.last.time, Weighted(of) => of.last.time),
-    number!("average", Weighted(of) => of.average(), Statistics(of) => of.sum / of.count),
+    number!("average", Weighted(of) => of.average(), Statistics(of) => of.mean()),
     ("integral", &[Form::new(&[Bytes], Double, integral), Form::new(&[Bytes, Text], Double, integral)]),
-    count!("num_vals", Statistics(of) => of.count as i64, Sketch(of) => of.count()),
+    count!("num_vals", Statistics(of) => of.count as i64, Pairs(of) => of.x.count as i64, Sketch(of) => of.count(),
+        Digest(of) => of.count()),
     number!(STATS_SUM, Statistics(of) => of.sum),
-    (STATS_VARIANCE, &[Form::new(&[Bytes], Double, variance), Form::new(&[Bytes, Text], Double, variance)]),
-    (STATS_STDDEV, &[Form::new(&[Bytes], Double, deviation), Form::new(&[Bytes, Text], Double, deviation)]),
+    by_method!(STATS_VARIANCE, Statistics(of) => of, variance),
+    by_method!(STATS_STDDEV, Statistics(of) => of, deviation),
+    by_method!("skewness", Statistics(of) => of, skewness),
+    by_method!("kurtosis", Statistics(of) => of, kurtosis),
+    number!("average_x", Pairs(of) => of.x.mean()),
+    number!("average_y", Pairs(of) => of.y.mean()),
+    number!("sum_x", Pairs(of) => of.x.sum),
+    number!("sum_y", Pairs(of) => of.y.sum),
+    by_method!("variance_x", Pairs(of) => of.x, variance),
+    by_method!("variance_y", Pairs(of) => of.y, variance),
+    by_method!("stddev_x", Pairs(of) => of.x, deviation),
+    by_method!("stddev_y", Pairs(of) => of.y, deviation),
+    by_method!("skewness_x", Pairs(of) => of.x, skewness),
+    by_method!("skewness_y", Pairs(of) => of.y, skewness),
+    by_method!("kurtosis_x", Pairs(of) => of.x, kurtosis),
+    by_method!("kurtosis_y", Pairs(of) => of.y, kurtosis),
+    ("covariance", &[Form::new(&[Bytes], Double, covariance), Form::new(&[Bytes, Text], Double, covariance)]),
+    number!("slope", Pairs(of) => of.slope(), Counter(of) => trend(&of)?.slope()),
+    number!("intercept", Pairs(of) => of.intercept(), Counter(of) => trend(&of)?.intercept()),
+    number!("stats_corr", Pairs(of) => of.correlation(), Counter(of) => trend(&of)?.correlation()),
+    number!("x_intercept", Pairs(of) => of.x_intercept()),
+    number!("determination_coeff", Pairs(of) => of.determination()),
+    time!("counter_zero_time", Counter(of) => zero_time(&of)?),
+    time!("gauge_zero_time", Counter(of) => zero_time(&of)?),
     ("approx_percentile", &[Form::new(&[Double, Bytes], Double, percentile)]),
     ("approx_percentile_rank", &[Form::new(&[Double, Bytes], Double, percentile_rank)]),
-    number!("mean", Sketch(of) => of.mean()),
+    ("approx_percentile_array", &[Form::new(&[Kind::Array, Bytes], Kind::Doubles, percentiles)]),
+    number!("mean", Sketch(of) => of.mean(), Digest(of) => of.sum / of.count() as f64),
+    number!("total", Sketch(of) => of.sum, Digest(of) => of.sum),
+    number!("min_val", Digest(of) => of.min),
+    number!("max_val", Digest(of) => of.max),
     number!("error", Sketch(of) => of.error()),
     count!("distinct_count", Distinct(of) => of.count()),
     number!("stderror", Distinct(of) => of.standard_error()),
@@ -86,78 +129,99 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     ("timevector_values", &[Form::new(&[Bytes], Kind::Doubles, values)]),
 ];
 
-pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
-}
-
-/// Reads the summaries in the column at `place`. A row with any NULL gives NULL.
-fn each<T: ArrowPrimitiveType>(
-    columns: &[ArrayRef],
-    place: usize,
-    read: impl Fn(Summary, usize) -> Result<Option<T::Native>>,
-) -> Result<ArrayRef> {
-    let summaries = columns[place].as_binary::<i32>();
-    let value =
-        |row| if all_valid(columns, row) { read(Summary::read(&mut summaries.value(row))?, row) } else { Ok(None) };
-    Ok(Arc::new((0..columns[place].len()).map(value).collect::<Result<PrimitiveArray<T>>>()?))
-}
-
-/// Gives times their zone.
-fn typed(kind: Kind, values: &ArrayRef) -> Result<ArrayRef> {
-    Ok(cast(values, kind.arrow().as_ref().unwrap_or(values.data_type()))?)
-}
-
-fn option(columns: &[ArrayRef], row: usize) -> Option<String> {
-    columns.get(1).map(|texts| texts_of(texts).value(row).to_ascii_lowercase())
 }
 
 fn integral(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<Float64Type>(columns, 0, |summary, row| {
         let Weighted(weighted) = summary else { return Err(summary.lacks("integral")) };
-        let unit_us = match option(columns, row).as_deref() {
-            Some("us" | "microsecond" | "microseconds") => 1.0,
-            Some("ms" | "millisecond" | "milliseconds") => 1e3,
-            None | Some("s" | "sec" | "second" | "seconds") => 1e6,
-            Some("m" | "min" | "minute" | "minutes") => 60e6,
-            Some("h" | "hr" | "hour" | "hours") => 3600e6,
-            Some(other) => return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{other}\" not recognized"))),
-        };
-        Ok(Some(weighted.area * US_PER_SECOND / unit_us))
+        weighted.integral(option(columns, 1, row).as_deref()).map(Some)
     })
 }
 
-fn variance(columns: &[ArrayRef]) -> Result<ArrayRef> {
+/// `None` for a sample of one value.
+fn divisor(of: statistics::Statistics, method: Option<&str>) -> Result<Option<f64>> {
+    let divisor = match method {
+        None | Some("sample" | "samp") => of.count - 1.0,
+        Some("population" | "pop") => of.count,
+        Some(_) => return Err(refusal(INVALID_PARAMETER_VALUE, "unknown analysis method")),
+    };
+    Ok((divisor > 0.0).then_some(divisor))
+}
+
+fn variance(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+    Ok(of.squares / divisor)
+}
+
+fn deviation(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+    variance(of, divisor).map(f64::sqrt)
+}
+
+fn skewness(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+    Ok(of.shape.ok_or_else(|| not_kept("skewness"))?.cubes / divisor / deviation(of, divisor)?.powi(3))
+}
+
+fn kurtosis(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+    Ok(of.shape.ok_or_else(|| not_kept("kurtosis"))?.fourths / divisor / variance(of, divisor)?.powi(2))
+}
+
+fn covariance(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<Float64Type>(columns, 0, |summary, row| {
-        let Statistics(moments) = summary else { return Err(summary.lacks("variance")) };
-        let divisor = match option(columns, row).as_deref() {
-            None | Some("sample" | "samp") => moments.count - 1.0,
-            Some("population" | "pop") => moments.count,
-            Some(_) => return Err(refusal(INVALID_PARAMETER_VALUE, "unknown analysis method")),
-        };
-        Ok((divisor > 0.0).then(|| moments.squares / divisor))
+        let Pairs(pairs) = summary else { return Err(summary.lacks("covariance")) };
+        Ok(divisor(pairs.x, option(columns, 1, row).as_deref())?.map(|divisor| pairs.products / divisor))
     })
 }
 
-fn deviation(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    Ok(Arc::new(variance(columns)?.as_primitive::<Float64Type>().unary::<_, Float64Type>(f64::sqrt)))
+fn trend(counter: &courses::Counter) -> Result<statistics::Pairs> {
+    counter.trend.ok_or_else(|| not_kept("trend"))
+}
+
+/// The time at which the trend is zero; `None` if no timestamp is that far away.
+fn zero_time(counter: &courses::Counter) -> Result<Option<i64>> {
+    const US_MAX: f64 = 2e17;
+    let us = trend(counter)?.x_intercept().map(|seconds| seconds * US_PER_SECOND);
+    Ok(us.filter(|us| us.abs() < US_MAX).map(|us| TREND_ORIGIN.time + us.round() as i64))
+}
+
+fn not_kept(what: &str) -> DataFusionError {
+    let message = format!("the summary has no {what}: if an earlier version has stored it, compute it again");
+    refusal(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 fn percentile(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<Float64Type>(columns, 1, |summary, row| {
-        match (summary, columns[0].as_primitive::<Float64Type>().value(row)) {
-            (Sketch(sketch), fraction @ 0.0..=1.0) => Ok(sketch.percentile(fraction)),
-            (Sketch(_), fraction) => {
-                Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("percentile value {fraction} is not between 0 and 1")))
-            }
-            (other, _) => Err(other.lacks("approx_percentile")),
-        }
+        percentile_of(&summary, columns[0].as_primitive::<Float64Type>().value(row))
     })
 }
 
+fn percentiles(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let lists = rows(columns, 1, |summary, row| {
+        let fractions = cast(&columns[0].as_list::<i32>().value(row), &DataType::Float64)?;
+        let value = |fraction: Option<f64>| fraction.map_or(Ok(None), |fraction| percentile_of(&summary, fraction));
+        fractions.as_primitive::<Float64Type>().iter().map(value).collect::<Result<Vec<_>>>().map(Some)
+    })?;
+    Ok(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>(lists)))
+}
+
+fn percentile_of(summary: &Summary, fraction: f64) -> Result<Option<f64>> {
+    match (summary, fraction) {
+        (Sketch(sketch), 0.0..=1.0) => Ok(sketch.percentile(fraction)),
+        (Digest(digest), 0.0..=1.0) => Ok(Some(digest.percentile(fraction))),
+        (Sketch(_) | Digest(_), _) => {
+            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("percentile value {fraction} is not between 0 and 1")))
+        }
+        (other, _) => Err(other.lacks("approx_percentile")),
+    }
+}
+
 fn percentile_rank(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    each::<Float64Type>(columns, 1, |summary, row| match summary {
-        Sketch(sketch) => Ok(Some(sketch.rank(columns[0].as_primitive::<Float64Type>().value(row)))),
-        other => Err(other.lacks("approx_percentile_rank")),
+    each::<Float64Type>(columns, 1, |summary, row| {
+        match (summary, columns[0].as_primitive::<Float64Type>().value(row)) {
+            (Sketch(sketch), value) => Ok(Some(sketch.rank(value))),
+            (Digest(digest), value) => Ok(Some(digest.rank(value))),
+            (other, _) => Err(other.lacks("approx_percentile_rank")),
+        }
     })
 }
 

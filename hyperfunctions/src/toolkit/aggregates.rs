@@ -15,11 +15,14 @@ use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 
 use super::candle::Candle;
 use super::courses::{Counter, Weighted};
+use super::digest::Digest;
 use super::distinct::{Distinct, PRECISION_DEFAULT, PRECISIONS};
-use super::points::{Point, Points};
+use super::points::{Bounds, Point, Points};
 use super::sketch::{BUCKETS_DEFAULT, ERROR_DEFAULT, Sketch};
+use super::states::{Period, Timeline};
+use super::statistics::{Pairs, Statistics};
 use super::summary::Summary;
-use crate::aggregate::deviations::Moments;
+use super::timelines::state_in;
 use crate::failures::{no_such_function, refusal};
 use crate::form::Kind::{self, Any, BigInt, Bytes, Double, Text, Timestamptz};
 use crate::number::arithmetic::doubles;
@@ -28,6 +31,9 @@ use crate::number::numerics::UNLIMITED;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Maker {
     Counter,
+    Gauge,
+    States,
+    Digest,
     TimeWeight,
     Lttb,
     Candle,
@@ -37,18 +43,27 @@ enum Maker {
     Rollup,
 }
 
-const AGGREGATES: [(&str, Maker, &[Kind]); 11] = [
-    ("counter_agg", Maker::Counter, &[Timestamptz, Double]),
-    ("time_weight", Maker::TimeWeight, &[Text, Timestamptz, Double]),
-    ("lttb", Maker::Lttb, &[Timestamptz, Double, BigInt]),
-    ("candlestick_agg", Maker::Candle, &[Timestamptz, Double, Double]),
-    ("stats_agg", Maker::Statistics, &[Double]),
-    ("percentile_agg", Maker::Sketch, &[Double]),
-    ("uddsketch", Maker::Sketch, &[BigInt, Double, Double]),
-    ("approx_count_distinct", Maker::Distinct, &[Any]),
-    ("hyperloglog", Maker::Distinct, &[BigInt, Any]),
-    ("rollup", Maker::Rollup, &[Bytes]),
-    ("rolling", Maker::Rollup, &[Bytes]),
+/// The arguments of each form of an aggregate.
+type Forms = &'static [&'static [Kind]];
+
+/// The third argument is a `tstzrange`.
+const BOUNDED: Forms = &[&[Timestamptz, Double], &[Timestamptz, Double, Bytes]];
+
+const AGGREGATES: [(&str, Maker, Forms); 14] = [
+    ("counter_agg", Maker::Counter, BOUNDED),
+    ("gauge_agg", Maker::Gauge, BOUNDED),
+    ("state_agg", Maker::States, &[&[Timestamptz, Text], &[Timestamptz, BigInt]]),
+    ("time_weight", Maker::TimeWeight, &[&[Text, Timestamptz, Double]]),
+    ("lttb", Maker::Lttb, &[&[Timestamptz, Double, BigInt]]),
+    ("candlestick_agg", Maker::Candle, &[&[Timestamptz, Double, Double]]),
+    ("stats_agg", Maker::Statistics, &[&[Double], &[Double, Double]]),
+    ("percentile_agg", Maker::Sketch, &[&[Double]]),
+    ("uddsketch", Maker::Sketch, &[&[BigInt, Double, Double]]),
+    ("tdigest", Maker::Digest, &[&[BigInt, Double]]),
+    ("approx_count_distinct", Maker::Distinct, &[&[Any]]),
+    ("hyperloglog", Maker::Distinct, &[&[BigInt, Any]]),
+    ("rollup", Maker::Rollup, &[&[Bytes]]),
+    ("rolling", Maker::Rollup, &[&[Bytes]]),
 ];
 
 pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
@@ -63,7 +78,7 @@ pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
 struct Summarize {
     name: &'static str,
     maker: Maker,
-    takes: &'static [Kind],
+    takes: Forms,
     signature: Signature,
 }
 
@@ -82,8 +97,10 @@ impl AggregateUDFImpl for Summarize {
             (Double, &UNLIMITED) => Some(UNLIMITED),
             _ => kind.fit(given, true),
         };
-        let fitted: Option<Vec<_>> = self.takes.iter().zip(types).map(fit).collect();
-        fitted.filter(|_| types.len() == self.takes.len()).ok_or_else(|| no_such_function(self.name, types))
+        let mut forms = self.takes.iter().filter(|kinds| kinds.len() == types.len());
+        forms
+            .find_map(|kinds| kinds.iter().zip(types).map(fit).collect())
+            .ok_or_else(|| no_such_function(self.name, types))
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
@@ -98,7 +115,7 @@ impl AggregateUDFImpl for Summarize {
         if args.is_distinct {
             return not_impl_err!("DISTINCT in {}", self.name);
         }
-        Ok(Box::new(Parts { maker: self.maker, parts: Vec::new() }))
+        Ok(Box::new(Parts { maker: self.maker, parts: Vec::new(), timeline_bytes: 0 }))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -111,10 +128,15 @@ struct Parts {
     maker: Maker,
     /// One summary, or several that wait to be joined in the order of time.
     parts: Vec<Summary>,
+    /// Memory of the periods in all parts.
+    timeline_bytes: usize,
 }
 
 impl Parts {
     fn add(&mut self, summary: Summary) -> Result<()> {
+        if let Summary::Timeline(timeline) | Summary::StateRows(timeline) = &summary {
+            self.timeline_bytes += timeline.heap_bytes();
+        }
         match self.parts.last_mut().filter(|_| summary.ends().is_none()) {
             Some(last) => last.join(summary)?,
             None => self.parts.push(summary),
@@ -147,19 +169,26 @@ impl Accumulator for Parts {
 
     /// Keeps the state, since a window evaluates it for each row.
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        if let [Summary::Points(points)] = self.parts.as_mut_slice() {
-            return Ok(encoded(self.maker.finish(points).as_slice()));
+        match self.parts.as_mut_slice() {
+            [Summary::Points(points)] => return Ok(encoded(self.maker.finish(points)?.as_slice())),
+            [Summary::StateRows(rows)] => {
+                return Ok(encoded(&[Summary::Timeline(Timeline::of_rows(&mut rows.periods)?)]));
+            }
+            _ => self.parts.sort_by_key(Summary::ends),
         }
-        self.parts.sort_by_key(|part| part.ends().map(|(first, _)| first.time));
         let mut parts = self.parts.iter().cloned();
         let Some(mut whole) = parts.next() else { return Ok(ScalarValue::Binary(None)) };
         parts.try_for_each(|part| whole.join(part))?;
+        if let Summary::Digest(digest) = &mut whole {
+            digest.compress();
+        }
         Ok(encoded(&[whole]))
     }
 
     fn size(&self) -> usize {
         size_of_val(self)
             + self.parts.capacity() * size_of::<Summary>()
+            + self.timeline_bytes
             + self.parts.first().map_or(0, Summary::heap_bytes)
     }
 }
@@ -173,7 +202,20 @@ impl Maker {
         };
         let columns = columns.iter().map(converted).collect::<Result<Vec<_>>>()?;
         Ok(match (self, columns.as_slice()) {
-            (Self::Counter, [times, values]) => gathered(times, values, Points::default()),
+            (Self::Counter | Self::Gauge, [times, values]) => gathered(times, values, Points::default()),
+            (Self::Counter | Self::Gauge, [times, values, ranges]) => {
+                let range = ranges.as_binary::<i32>().iter().flatten().next();
+                gathered(
+                    times,
+                    values,
+                    Points { bounds: range.map_or(Ok(None), Bounds::of_range)?, ..Points::default() },
+                )
+            }
+            (Self::States, [times, states]) => state_rows(times, states),
+            (Self::Digest, [size, values]) => match integer(size) {
+                0 => return Err(refusal(INVALID_PARAMETER_VALUE, "the size of a tdigest must be positive")),
+                size => Digest::of(size, numbers(values).flatten()).map(Summary::Digest),
+            },
             (Self::TimeWeight, [method, times, values]) => gathered(
                 times,
                 values,
@@ -191,9 +233,11 @@ impl Maker {
                     .map(Summary::Candle)
             }
             (Self::Statistics, [values]) => {
-                let mut moments = Moments::default();
-                numbers(values).flatten().try_for_each(|value| moments.add(value))?;
-                (moments.count > 0.0).then_some(Summary::Statistics(moments))
+                merged(numbers(values).flatten().map(Statistics::of), Statistics::merged)?.map(Summary::Statistics)
+            }
+            (Self::Statistics, [ys, xs]) => {
+                let pair = |(y, x): (Option<f64>, Option<f64>)| Some(Pairs::of(Statistics::of(y?), Statistics::of(x?)));
+                merged(numbers(ys).zip(numbers(xs)).filter_map(pair), Pairs::merged)?.map(Summary::Pairs)
             }
             (Self::Sketch, [values]) => sketched(Sketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT)?, values),
             (Self::Sketch, [size, error, values]) => {
@@ -205,19 +249,38 @@ impl Maker {
         })
     }
 
-    fn finish(self, all: &mut Points) -> Option<Summary> {
+    fn finish(self, all: &mut Points) -> Result<Option<Summary>> {
         all.sort();
         let points = all.points.iter().copied();
-        match self {
-            Self::Counter => points.map(Counter::of).reduce(Counter::followed_by).map(Summary::Counter),
+        Ok(match self {
+            Self::Counter | Self::Gauge => {
+                let counters = points.map(|point| Counter::of(point, self == Self::Gauge));
+                let Some(mut counter) = counters.reduce(|own, later| own.followed_by(&later)) else { return Ok(None) };
+                counter.bounds = all.bounds;
+                counter.check_bounds()?;
+                Some(Summary::Counter(counter))
+            }
             Self::TimeWeight => points
                 .map(|point| Weighted::of(point, all.is_linear))
                 .reduce(Weighted::followed_by)
                 .map(Summary::Weighted),
             Self::Lttb => Some(Summary::Points(all.downsampled())),
             _ => Some(Summary::Points(all.clone())),
-        }
+        })
     }
+}
+
+fn merged<T>(mut parts: impl Iterator<Item = T>, merge: impl Fn(T, T) -> Result<T>) -> Result<Option<T>> {
+    parts.next().map(|first| parts.try_fold(first, merge)).transpose()
+}
+
+fn state_rows(times: &ArrayRef, states: &ArrayRef) -> Option<Summary> {
+    let times = times.as_primitive::<TimestampMicrosecondType>().iter().enumerate();
+    let period = |(row, time): (usize, Option<i64>)| {
+        time.filter(|_| states.is_valid(row)).map(|start| Period { start, end: start, state: state_in(states, row) })
+    };
+    let periods: Vec<Period> = times.filter_map(period).collect();
+    (!periods.is_empty()).then_some(Summary::StateRows(Timeline { periods }))
 }
 
 fn gathered(times: &ArrayRef, values: &ArrayRef, parameters: Points) -> Option<Summary> {

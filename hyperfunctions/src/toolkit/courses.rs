@@ -1,10 +1,18 @@
-//! Summaries of a value's course in time: `counter_agg` and `time_weight`. Each grows by appending a later summary.
+//! Summaries of a value's course in time: `counter_agg`, `gauge_agg` and `time_weight`. Each grows by appending a later
+//! summary.
 
+use datafusion::common::Result;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
-use super::points::Point;
+use super::points::{Bounds, Point, US_PER_SECOND};
+use super::statistics::{Pairs, Statistics};
+use crate::failures::refusal;
 
-/// A counter, which begins at zero again whenever it falls.
+/// The time from which a trend counts its seconds: the year 2000, as in the toolkit.
+pub(super) const TREND_ORIGIN: Point = Point { time: 946_684_800_000_000, value: 0.0 };
+
+/// A counter, which begins at zero again whenever it falls, or a gauge, which just falls.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Counter {
     #[prost(message, required, tag = "1")]
@@ -24,6 +32,13 @@ pub(super) struct Counter {
     pub changes: i64,
     #[prost(int64, tag = "8")]
     pub elements: i64,
+    /// Values without their resets, over seconds. `None` after an overflow, and in the summaries of earlier versions.
+    #[prost(message, optional, tag = "9")]
+    pub trend: Option<Pairs>,
+    #[prost(message, optional, tag = "10")]
+    pub bounds: Option<Bounds>,
+    #[prost(bool, tag = "11")]
+    pub is_gauge: bool,
 }
 
 /// The area under a value.
@@ -42,39 +57,58 @@ pub(super) struct Weighted {
 }
 
 impl Counter {
-    pub(super) fn of(point: Point) -> Self {
-        Self { first: point, second: point, penultimate: point, last: point, elements: 1, ..Self::default() }
+    pub(super) fn of(point: Point, is_gauge: bool) -> Self {
+        let [y, x] = [point.value, TREND_ORIGIN.seconds_to(point)].map(Statistics::without_shape);
+        let (first, trend) = (point, Some(Pairs::of(y, x)));
+        Self { first, second: point, penultimate: point, last: point, elements: 1, trend, is_gauge, ..Self::default() }
     }
 
-    pub(super) fn followed_by(self, later: Self) -> Self {
-        let (before, after) = (self.last.value, later.first.value);
+    pub(super) fn followed_by(&self, later: &Self) -> Self {
+        let is_reset = self.is_reset(self.last, later.first);
+        let lost = if is_reset { self.last.value } else { 0.0 };
+        let has_changed = later.first.value != self.last.value;
+        let trends = self.trend.zip(later.trend);
         Self {
             first: self.first,
             second: if self.elements == 1 { later.first } else { self.second },
             penultimate: if later.elements == 1 { self.last } else { later.penultimate },
             last: later.last,
-            reset_sum: self.reset_sum + later.reset_sum + if after < before { before } else { 0.0 },
-            resets: self.resets.saturating_add(later.resets).saturating_add((after < before).into()),
-            changes: self.changes.saturating_add(later.changes).saturating_add((after != before).into()),
+            reset_sum: self.reset_sum + later.reset_sum + lost,
+            resets: self.resets.saturating_add(later.resets).saturating_add(is_reset.into()),
+            changes: self.changes.saturating_add(later.changes).saturating_add(has_changed.into()),
             elements: self.elements.saturating_add(later.elements),
+            trend: trends.and_then(|(own, more)| own.merged(more.raised(self.reset_sum + lost)).ok()),
+            bounds: Bounds::around(self.bounds, later.bounds),
+            is_gauge: self.is_gauge,
         }
     }
 
+    pub(super) fn is_reset(&self, from: Point, to: Point) -> bool {
+        !self.is_gauge && to.value < from.value
+    }
+
+    pub(super) fn check_bounds(&self) -> Result<()> {
+        if self.bounds.is_none_or(|bounds| bounds.contains(self.first.time) && bounds.contains(self.last.time)) {
+            return Ok(());
+        }
+        Err(refusal(INVALID_PARAMETER_VALUE, "the summary has points outside of its bounds"))
+    }
+
     /// The counter over its first two points.
-    pub(super) fn left(self) -> Self {
-        Self::of(self.first).followed_by(Self::of(self.second))
+    pub(super) fn left(&self) -> Self {
+        Self::of(self.first, self.is_gauge).followed_by(&Self::of(self.second, self.is_gauge))
     }
 
     /// The counter over its last two points.
-    pub(super) fn right(self) -> Self {
-        Self::of(self.penultimate).followed_by(Self::of(self.last))
+    pub(super) fn right(&self) -> Self {
+        Self::of(self.penultimate, self.is_gauge).followed_by(&Self::of(self.last, self.is_gauge))
     }
 
-    pub(super) fn delta(self) -> f64 {
+    pub(super) fn delta(&self) -> f64 {
         self.last.value + self.reset_sum - self.first.value
     }
 
-    pub(super) fn rate(self) -> Option<f64> {
+    pub(super) fn rate(&self) -> Option<f64> {
         per_second(self.delta(), self.first, self.last)
     }
 }
@@ -87,6 +121,19 @@ impl Weighted {
     pub(super) fn followed_by(self, later: Self) -> Self {
         let between = if self.is_linear { self.last.value.midpoint(later.first.value) } else { self.last.value };
         Self { last: later.last, area: self.area + between * self.last.seconds_to(later.first) + later.area, ..self }
+    }
+
+    /// The area in a unit of time, or else in seconds.
+    pub(super) fn integral(self, unit: Option<&str>) -> Result<f64> {
+        let unit_us = match unit {
+            Some("us" | "usec" | "usecs" | "usecond" | "useconds" | "microsecond" | "microseconds") => 1.0,
+            Some("ms" | "msec" | "msecs" | "msecond" | "mseconds" | "millisecond" | "milliseconds") => 1e3,
+            None | Some("s" | "sec" | "secs" | "second" | "seconds") => 1e6,
+            Some("m" | "min" | "mins" | "minute" | "minutes") => 60e6,
+            Some("h" | "hr" | "hrs" | "hour" | "hours") => 3600e6,
+            Some(other) => return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{other}\" not recognized"))),
+        };
+        Ok(self.area * US_PER_SECOND / unit_us)
     }
 
     pub(super) fn average(self) -> Option<f64> {

@@ -4,14 +4,26 @@
 //! Modules in order; each uses only those above it.
 
 mod points;
+mod statistics;
 mod courses;
 mod candle;
 mod distinct;
 mod sketch;
+mod digest;
+mod states;
 mod summary;
-mod aggregates;
+mod reading;
 mod accessors;
+mod edges;
+mod timelines;
+mod aggregates;
 
-pub(crate) use accessors::functions;
+use std::sync::Arc;
+
 pub use accessors::{STATS_STDDEV, STATS_SUM, STATS_VARIANCE};
 pub(crate) use aggregates::aggregates;
+use datafusion::logical_expr::ScalarUDF;
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    [accessors::functions(), edges::functions(), timelines::functions()].concat()
+}

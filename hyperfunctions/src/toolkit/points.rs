@@ -1,6 +1,11 @@
 //! Points in time. Summaries that depend on their order keep all points of a group, and sort them at the end.
 
+use datafusion::common::Result;
+use meridian_proto::packed::range::{self, Bound, Range, Side};
+use meridian_proto::sqlstate::INVALID_BINARY_REPRESENTATION;
 use prost::Message;
+
+use crate::failures::refusal;
 
 pub(super) const US_PER_SECOND: f64 = 1e6;
 
@@ -22,11 +27,60 @@ pub(super) struct Points {
     /// Number of points that `lttb` keeps.
     #[prost(uint64, tag = "3")]
     pub resolution: u64,
+    /// Bounds of `counter_agg` and `gauge_agg`.
+    #[prost(message, optional, tag = "4")]
+    pub bounds: Option<Bounds>,
+}
+
+/// The times that a summary stands for: from the start to before the end. `None` is an open side.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Bounds {
+    #[prost(sfixed64, optional, tag = "1")]
+    pub start: Option<i64>,
+    #[prost(sfixed64, optional, tag = "2")]
+    pub end: Option<i64>,
+}
+
+impl Bounds {
+    /// Reads a `tstzrange`; `None` for the empty one.
+    pub(super) fn of_range(bytes: &[u8]) -> Result<Option<Self>> {
+        let range =
+            Range::decode(bytes).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "bounds are no range"))?;
+        let time = |bound: &Bound, is_past: fn(Side) -> bool| match bound {
+            Bound::Finite(range::Point::Whole(time), side) if ![i64::MIN, i64::MAX].contains(time) => {
+                Some(time + i64::from(is_past(*side)))
+            }
+            _ => None,
+        };
+        Ok(range.0.map(|(lower, upper)| Self {
+            start: time(&lower, |side| side != Side::At),
+            end: time(&upper, |side| side == Side::At),
+        }))
+    }
+
+    /// The narrowest bounds around those that are given.
+    pub(super) fn around(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        let both = |(one, other): (Self, Self)| Self {
+            start: one.start.min(other.start),
+            end: one.end.zip(other.end).map(|(one, other)| one.max(other)),
+        };
+        one.zip(other).map(both).or(one).or(other)
+    }
+
+    pub(super) fn contains(self, time: i64) -> bool {
+        self.start.is_none_or(|start| start <= time) && self.end.is_none_or(|end| time < end)
+    }
 }
 
 impl Point {
     pub(super) fn seconds_to(self, later: Self) -> f64 {
         (i128::from(later.time) - i128::from(self.time)) as f64 / US_PER_SECOND
+    }
+
+    /// The point at a time on the straight line to a later point.
+    pub(super) fn towards(self, later: Self, time: i64) -> Self {
+        let way = (later.value - self.value) * self.seconds_to(Self { time, ..self });
+        Self { time, value: self.value + way / self.seconds_to(later) }
     }
 }
 

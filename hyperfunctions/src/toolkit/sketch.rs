@@ -33,7 +33,7 @@ pub(super) struct Sketch {
     #[prost(btree_map = "sint64, int64", tag = "4")]
     counts: BTreeMap<i64, i64>,
     #[prost(double, tag = "5")]
-    sum: f64,
+    pub sum: f64,
 }
 
 impl Sketch {

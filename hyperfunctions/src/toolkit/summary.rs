@@ -8,10 +8,12 @@ use prost::{Message, Oneof};
 
 use super::candle::Candle;
 use super::courses::{Counter, Weighted};
+use super::digest::Digest;
 use super::distinct::{Distinct, PRECISIONS};
-use super::points::{Point, Points};
+use super::points::{Bounds, Point, Points};
 use super::sketch::Sketch;
-use crate::aggregate::deviations::Moments;
+use super::states::Timeline;
+use super::statistics::{Pairs, Statistics};
 use crate::failures::refusal;
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -21,7 +23,7 @@ pub(super) enum Summary {
     #[prost(message, tag = "2")]
     Weighted(Weighted),
     #[prost(message, tag = "3")]
-    Statistics(Moments),
+    Statistics(Statistics),
     #[prost(message, tag = "4")]
     Sketch(Sketch),
     #[prost(message, tag = "5")]
@@ -30,11 +32,20 @@ pub(super) enum Summary {
     Candle(Candle),
     #[prost(message, tag = "7")]
     Points(Points),
+    #[prost(message, tag = "8")]
+    Pairs(Pairs),
+    #[prost(message, tag = "9")]
+    Digest(Digest),
+    #[prost(message, tag = "10")]
+    Timeline(Timeline),
+    /// The unsorted rows of an unfinished `state_agg`.
+    #[prost(message, tag = "11")]
+    StateRows(Timeline),
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    #[prost(oneof = "Summary", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Summary", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     summary: Option<Summary>,
 }
 
@@ -45,19 +56,34 @@ impl Summary {
         self.encode(bytes);
     }
 
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write(&mut bytes);
+        bytes
+    }
+
     /// Reads the next summary.
     pub(super) fn read(bytes: &mut &[u8]) -> Result<Self> {
         let summary = Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary);
         let is_valid = |summary: &Self| match summary {
             Self::Sketch(sketch) => sketch.is_valid(),
             Self::Distinct(distinct) => PRECISIONS.contains(&distinct.precision),
+            Self::Digest(digest) => digest.is_valid(),
+            Self::Timeline(timeline) | Self::StateRows(timeline) => !timeline.periods.is_empty(),
             _ => true,
         };
         summary.filter(is_valid).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "the value is not a summary"))
     }
 
-    /// First and last point of a summary that can only be joined with its neighbours in time.
-    pub(super) fn ends(&self) -> Option<(Point, Point)> {
+    /// First and last time of a summary that can only be joined with its neighbours in time.
+    pub(super) fn ends(&self) -> Option<(i64, i64)> {
+        match self {
+            Self::Timeline(timeline) => timeline.ends(),
+            _ => self.end_points().map(|(first, last)| (first.time, last.time)),
+        }
+    }
+
+    pub(super) fn end_points(&self) -> Option<(Point, Point)> {
         match self {
             Self::Counter(Counter { first, last, .. }) | Self::Weighted(Weighted { first, last, .. }) => {
                 Some((*first, *last))
@@ -67,21 +93,36 @@ impl Summary {
     }
 
     pub(super) fn join(&mut self, next: Self) -> Result<()> {
-        if self.ends().zip(next.ends()).is_some_and(|((_, last), (first, _))| first.time <= last.time) {
+        // A timeline counts no points, so it may begin where another ends.
+        let may_touch = matches!(self, Self::Timeline(_));
+        if self
+            .ends()
+            .zip(next.ends())
+            .is_some_and(|((_, last), (first, _))| first < last || first == last && !may_touch)
+        {
             return Err(refusal(DATA_EXCEPTION, "summaries that overlap in time cannot be rolled up"));
         }
         match (self, next) {
-            (Self::Counter(own), Self::Counter(next)) => *own = own.followed_by(next),
+            (Self::Counter(own), Self::Counter(next)) if own.is_gauge == next.is_gauge => *own = own.followed_by(&next),
             (Self::Weighted(own), Self::Weighted(next)) if own.is_linear == next.is_linear => {
                 *own = own.followed_by(next)
             }
-            (Self::Statistics(own), Self::Statistics(next)) => Moments::merge(own, next)?,
+            (Self::Statistics(own), Self::Statistics(next)) => *own = own.merged(next)?,
+            (Self::Pairs(own), Self::Pairs(next)) => *own = own.merged(next)?,
+            (Self::Digest(own), Self::Digest(next)) if own.size == next.size => own.join(next),
+            (Self::Timeline(own), Self::Timeline(next)) if own.has_integers() == next.has_integers() => {
+                own.extend(next.periods)
+            }
+            (Self::StateRows(own), Self::StateRows(next)) => own.periods.extend(next.periods),
             (Self::Sketch(own), Self::Sketch(next)) if own.has_parameters_of(&next) => own.join(next),
             (Self::Distinct(own), Self::Distinct(next)) if own.precision == next.precision => {
                 next.registers.into_iter().for_each(|register| own.raise(register));
             }
             (Self::Candle(own), Self::Candle(next)) => *own = own.merged(next),
-            (Self::Points(own), Self::Points(next)) => own.points.extend(next.points),
+            (Self::Points(own), Self::Points(next)) => {
+                own.points.extend(next.points);
+                own.bounds = Bounds::around(own.bounds, next.bounds);
+            }
             _ => {
                 return Err(refusal(
                     INVALID_PARAMETER_VALUE,
@@ -92,29 +133,38 @@ impl Summary {
         Ok(())
     }
 
+    /// The memory outside of the value, unless it is that of a timeline, which takes long to count.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Sketch(sketch) => sketch.heap_bytes(),
             Self::Distinct(distinct) => distinct.registers.capacity() * size_of::<u32>(),
             Self::Points(all) => all.points.capacity() * size_of::<Point>(),
+            Self::Digest(digest) => digest.heap_bytes(),
             _ => 0,
+        }
+    }
+
+    /// The toolkit's name for this kind.
+    pub(super) fn type_name(&self) -> &'static str {
+        match self {
+            Self::Counter(Counter { is_gauge: true, .. }) => "gaugesummary",
+            Self::Counter(_) => "countersummary",
+            Self::Weighted(_) => "timeweightsummary",
+            Self::Statistics(_) => "statssummary1d",
+            Self::Pairs(_) => "statssummary2d",
+            Self::Sketch(_) => "uddsketch",
+            Self::Digest(_) => "tdigest",
+            Self::Distinct(_) => "hyperloglog",
+            Self::Candle(_) => "candlestick",
+            Self::Points(_) => "timevector_tstz_f64",
+            Self::Timeline(_) => "stateagg",
+            Self::StateRows(_) => "internal",
         }
     }
 
     /// The error of an accessor that reads other kinds.
     pub(super) fn lacks(&self, accessor: &str) -> DataFusionError {
-        let kind = match self {
-            Self::Counter(_) => "countersummary",
-            Self::Weighted(_) => "timeweightsummary",
-            Self::Statistics(_) => "statssummary1d",
-            Self::Sketch(_) => "uddsketch",
-            Self::Distinct(_) => "hyperloglog",
-            Self::Candle(_) => "candlestick",
-            Self::Points(_) => "timevector_tstz_f64",
-        };
-        refusal(
-            UNDEFINED_FUNCTION,
-            format!("function {}({kind}) does not exist", accessor.trim_start_matches("stats_")),
-        )
+        let (accessor, kind) = (accessor.trim_start_matches("stats_"), self.type_name());
+        refusal(UNDEFINED_FUNCTION, format!("function {accessor}({kind}) does not exist"))
     }
 }

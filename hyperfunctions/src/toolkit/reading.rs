@@ -1,0 +1,65 @@
+//! The arguments of accessors, read row by row.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray};
+use arrow::compute::cast;
+use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNanoType, TimestampMicrosecondType};
+use datafusion::common::Result;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+use meridian_proto::zone::Zone;
+
+use super::summary::Summary;
+use crate::failures::refusal;
+use crate::form::{Kind, all_valid, texts_of};
+use crate::time::bucket::{add_interval_in, out_of_range};
+use crate::time::times::parse_zone;
+
+/// Reads the summaries in the column at `place`. A row with any NULL gives NULL.
+pub(super) fn each<T: ArrowPrimitiveType>(
+    columns: &[ArrayRef],
+    place: usize,
+    read: impl Fn(Summary, usize) -> Result<Option<T::Native>>,
+) -> Result<ArrayRef> {
+    Ok(Arc::new(rows(columns, place, read)?.into_iter().collect::<PrimitiveArray<T>>()))
+}
+
+/// Like [`each`], for results of any type.
+pub(super) fn rows<T>(
+    columns: &[ArrayRef],
+    place: usize,
+    read: impl Fn(Summary, usize) -> Result<Option<T>>,
+) -> Result<Vec<Option<T>>> {
+    let summaries = columns[place].as_binary::<i32>();
+    let value =
+        |row| if all_valid(columns, row) { read(Summary::read(&mut summaries.value(row))?, row) } else { Ok(None) };
+    (0..summaries.len()).map(value).collect()
+}
+
+pub(super) fn summary_at(column: &ArrayRef, row: usize) -> Result<Option<Summary>> {
+    column.is_valid(row).then(|| Summary::read(&mut column.as_binary::<i32>().value(row))).transpose()
+}
+
+pub(super) fn time_at(column: &ArrayRef, row: usize) -> i64 {
+    column.as_primitive::<TimestampMicrosecondType>().value(row)
+}
+
+/// The start and the end that a time and an interval give. Days and months are those of the zone, or else of UTC.
+pub(super) fn span_at(start: &ArrayRef, length: &ArrayRef, zone: Option<&ArrayRef>, row: usize) -> Result<(i64, i64)> {
+    let zone = zone.map_or(Ok(Zone::UTC), |zones| parse_zone(texts_of(zones).value(row)))?;
+    let (start, length) = (time_at(start, row), length.as_primitive::<IntervalMonthDayNanoType>().value(row));
+    match add_interval_in(zone, start, length).ok_or_else(out_of_range)? {
+        end if end < start => Err(refusal(INVALID_PARAMETER_VALUE, "the interval must not be negative")),
+        end => Ok((start, end)),
+    }
+}
+
+/// The text at `place` in lower case; `None` if the call has none.
+pub(super) fn option(columns: &[ArrayRef], place: usize, row: usize) -> Option<String> {
+    columns.get(place).map(|texts| texts_of(texts).value(row).trim().to_ascii_lowercase())
+}
+
+/// Gives times their zone.
+pub(super) fn typed(kind: Kind, values: &ArrayRef) -> Result<ArrayRef> {
+    Ok(cast(values, kind.arrow().as_ref().unwrap_or(values.data_type()))?)
+}

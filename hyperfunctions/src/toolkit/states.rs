@@ -1,0 +1,121 @@
+//! `state_agg`: the periods that something has spent in each of its states. A state is a text or an integer.
+
+use std::collections::BTreeMap;
+
+use datafusion::common::Result;
+use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
+use prost::Message;
+
+use crate::failures::refusal;
+
+/// At least one period. A period lasts until the next one starts, and the last one until the last row.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Timeline {
+    #[prost(message, repeated, tag = "1")]
+    pub periods: Vec<Period>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Period {
+    #[prost(sfixed64, tag = "1")]
+    pub start: i64,
+    #[prost(sfixed64, tag = "2")]
+    pub end: i64,
+    #[prost(message, required, tag = "3")]
+    pub state: State,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(super) struct State {
+    #[prost(string, tag = "1")]
+    pub text: String,
+    /// `None` for a text.
+    #[prost(sint64, optional, tag = "2")]
+    pub number: Option<i64>,
+}
+
+impl Timeline {
+    /// The timeline of single rows, each of which is a period without length.
+    pub(super) fn of_rows(rows: &mut [Period]) -> Result<Self> {
+        rows.sort_unstable_by_key(|row| row.start);
+        if rows.windows(2).any(|pair| pair[0].start == pair[1].start && pair[0].state != pair[1].state) {
+            return Err(refusal(DATA_EXCEPTION, "state_agg has two different states at one time"));
+        }
+        let mut timeline = Self::default();
+        timeline.extend(rows.iter().cloned());
+        Ok(timeline)
+    }
+
+    /// Appends later periods. The last state lasts until the first of them.
+    pub(super) fn extend(&mut self, later: impl IntoIterator<Item = Period>) {
+        for next in later {
+            match self.periods.last_mut() {
+                Some(last) if last.state == next.state => last.end = next.end,
+                Some(last) => {
+                    last.end = next.start;
+                    self.periods.push(next);
+                }
+                None => self.periods.push(next),
+            }
+        }
+    }
+
+    pub(super) fn ends(&self) -> Option<(i64, i64)> {
+        Some((self.periods.first()?.start, self.periods.last()?.end))
+    }
+
+    pub(super) fn has_integers(&self) -> bool {
+        self.periods.first().is_some_and(|first| first.state.number.is_some())
+    }
+
+    /// Refuses to read texts as integers, and integers as texts.
+    pub(super) fn with_integers(self, wanted: bool) -> Result<Self> {
+        if self.has_integers() == wanted {
+            return Ok(self);
+        }
+        let (has, lacks) = if wanted { ("texts", "integers") } else { ("integers", "texts") };
+        Err(refusal(INVALID_PARAMETER_VALUE, format!("the states of this state_agg are {has}, not {lacks}")))
+    }
+
+    /// The timeline of a whole bucket, which begins with the last state of the bucket before.
+    pub(super) fn interpolated(self, start: i64, end: i64, before: Option<Self>) -> Result<Self> {
+        let before = before.map(|before| before.with_integers(self.has_integers())).transpose()?;
+        let mut whole = Self::default();
+        if let Some(last) = before.and_then(|mut before| before.periods.pop()) {
+            if last.end > start {
+                return Err(refusal(INVALID_PARAMETER_VALUE, "the previous summary must end before the start"));
+            }
+            let is_late = self.ends().is_some_and(|(first, _)| start < first);
+            whole.extend(is_late.then_some(Period { start, end: start, ..last }));
+        }
+        whole.extend(self.periods);
+        if let Some(last) = whole.periods.last_mut() {
+            last.end = last.end.max(end);
+        }
+        Ok(whole)
+    }
+
+    /// Microseconds in a state between two times.
+    pub(super) fn duration_in(&self, state: &State, start: i64, end: i64) -> i64 {
+        let periods = self.periods.iter().filter(|period| period.state == *state);
+        periods.map(|of| of.end.min(end).saturating_sub(of.start.max(start)).max(0)).fold(0, i64::saturating_add)
+    }
+
+    /// Microseconds in each state.
+    pub(super) fn durations(&self) -> BTreeMap<&State, i64> {
+        let mut durations = BTreeMap::<_, i64>::new();
+        for Period { start, end, state } in &self.periods {
+            let duration = durations.entry(state).or_default();
+            *duration = duration.saturating_add(end.saturating_sub(*start));
+        }
+        durations
+    }
+
+    pub(super) fn state_at(self, time: i64) -> Option<State> {
+        self.periods.into_iter().take_while(|period| period.start <= time).last().map(|period| period.state)
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.periods.iter().map(|period| size_of::<Period>() + period.state.text.len()).sum()
+    }
+}

@@ -1,0 +1,178 @@
+//! The accessors of `state_agg`. A set of rows has one function for each column, which returns an array.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, IntervalMonthDayNanoArray, ListArray, ListBuilder, StringArray,
+    StringBuilder,
+};
+use arrow::datatypes::{
+    ArrowPrimitiveType, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType,
+};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::time::US_PER_DAY;
+
+use super::reading::{each, rows, span_at, summary_at, time_at, typed};
+use super::states::{Period, State, Timeline};
+use super::summary::Summary;
+use crate::form::Kind::{self, BigInt, Bytes, Interval, Text, Timestamptz};
+use crate::form::{self, Form, all_valid, texts_of};
+
+/// A last text is the time zone.
+static ACCESSORS: &[(&str, &[Form])] = &[
+    (
+        "duration_in",
+        &[Form::new(&[Bytes, Text], Interval, duration_in), Form::new(&[Bytes, BigInt], Interval, duration_in)],
+    ),
+    (
+        "duration_within",
+        &[
+            Form::new(&[Bytes, Text, Timestamptz, Interval], Interval, duration_in),
+            Form::new(&[Bytes, BigInt, Timestamptz, Interval], Interval, duration_in),
+            Form::new(&[Bytes, Text, Timestamptz, Interval, Text], Interval, duration_in),
+            Form::new(&[Bytes, BigInt, Timestamptz, Interval, Text], Interval, duration_in),
+        ],
+    ),
+    ("state_at", &[Form::new(&[Bytes, Timestamptz], Text, text_at)]),
+    ("state_at_int", &[Form::new(&[Bytes, Timestamptz], BigInt, number_at)]),
+    (
+        "timeline_interpolated",
+        &[
+            Form::new(&[Bytes, Timestamptz, Interval, Bytes], Bytes, interpolated),
+            Form::new(&[Bytes, Timestamptz, Interval, Bytes, Text], Bytes, interpolated),
+        ],
+    ),
+    ("timeline_in", &[Form::new(&[Bytes, Text], Bytes, periods_in), Form::new(&[Bytes, BigInt], Bytes, periods_in)]),
+    ("timeline_texts", &[Form::new(&[Bytes], Kind::Texts, |columns| texts(columns, in_order))]),
+    ("timeline_numbers", &[Form::new(&[Bytes], Kind::BigInts, |columns| numbers(columns, in_order))]),
+    ("timeline_starts", &[Form::new(&[Bytes], Kind::Timestamptzs, |columns| times(columns, |of| of.start))]),
+    ("timeline_ends", &[Form::new(&[Bytes], Kind::Timestamptzs, |columns| times(columns, |of| of.end))]),
+    ("state_texts", &[Form::new(&[Bytes], Kind::Texts, |columns| texts(columns, distinct))]),
+    ("state_numbers", &[Form::new(&[Bytes], Kind::BigInts, |columns| numbers(columns, distinct))]),
+    ("state_durations", &[Form::new(&[Bytes], Kind::Intervals, durations)]),
+];
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    form::functions(ACCESSORS)
+}
+
+fn timeline(summary: Summary, accessor: &str) -> Result<Timeline> {
+    match summary {
+        Summary::Timeline(timeline) => Ok(timeline),
+        other => Err(other.lacks(accessor)),
+    }
+}
+
+/// The state in a column of texts or of bigints.
+pub(super) fn state_in(column: &ArrayRef, row: usize) -> State {
+    match column.as_primitive_opt::<Int64Type>() {
+        Some(numbers) => State { text: String::new(), number: Some(numbers.value(row)) },
+        None => State { text: texts_of(column).value(row).to_owned(), number: None },
+    }
+}
+
+/// No summary means no time in any state, and a start without an interval has no end.
+fn duration_in(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let duration = |row: usize| {
+        if !all_valid(&columns[1..columns.len().min(3)], row) {
+            return Ok(None);
+        }
+        let Some(summary) = summary_at(&columns[0], row)? else { return Ok(Some(interval_of(0))) };
+        let (start, end) = match columns {
+            [_, _, start, length, zone @ ..] if length.is_valid(row) => span_at(start, length, zone.first(), row)?,
+            [_, _, start, ..] => (time_at(start, row), i64::MAX),
+            _ => (i64::MIN, i64::MAX),
+        };
+        let state = state_in(&columns[1], row);
+        let timeline = timeline(summary, "duration_in")?.with_integers(state.number.is_some())?;
+        Ok(Some(interval_of(timeline.duration_in(&state, start, end))))
+    };
+    Ok(Arc::new((0..columns[0].len()).map(duration).collect::<Result<IntervalMonthDayNanoArray>>()?))
+}
+
+/// Whole days are days, as in the difference of two times.
+fn interval_of(us: i64) -> IntervalMonthDayNano {
+    IntervalMonthDayNano::new(0, (us / US_PER_DAY) as i32, us % US_PER_DAY * 1000)
+}
+
+fn text_at(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let states = rows(columns, 0, |summary, row| {
+        Ok(timeline(summary, "state_at")?.with_integers(false)?.state_at(time_at(&columns[1], row)))
+    })?;
+    Ok(Arc::new(states.into_iter().map(|state| Some(state?.text)).collect::<StringArray>()))
+}
+
+fn number_at(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    each::<Int64Type>(columns, 0, |summary, row| {
+        let state = timeline(summary, "state_at_int")?.with_integers(true)?.state_at(time_at(&columns[1], row));
+        Ok(state.and_then(|state| state.number))
+    })
+}
+
+fn interpolated(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let read = |summary| timeline(summary, "interpolated_state_timeline");
+    changed(&columns[..3], |summary, row| {
+        let (start, end) = span_at(&columns[1], &columns[2], columns.get(4), row)?;
+        read(summary)?.interpolated(start, end, summary_at(&columns[3], row)?.map(read).transpose()?)
+    })
+}
+
+fn periods_in(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    changed(columns, |summary, row| {
+        let state = state_in(&columns[1], row);
+        let mut timeline = timeline(summary, "state_periods")?.with_integers(state.number.is_some())?;
+        timeline.periods.retain(|period| period.state == state);
+        Ok(timeline)
+    })
+}
+
+/// A timeline without periods is NULL.
+fn changed(columns: &[ArrayRef], change: impl Fn(Summary, usize) -> Result<Timeline>) -> Result<ArrayRef> {
+    let timelines = rows(columns, 0, |summary, row| {
+        Ok(Some(change(summary, row)?).filter(|of| !of.periods.is_empty()).map(|of| Summary::Timeline(of).bytes()))
+    })?;
+    Ok(Arc::new(timelines.into_iter().collect::<BinaryArray>()))
+}
+
+type States = fn(&Timeline) -> Vec<&State>;
+
+fn in_order(timeline: &Timeline) -> Vec<&State> {
+    timeline.periods.iter().map(|period| &period.state).collect()
+}
+
+fn distinct(timeline: &Timeline) -> Vec<&State> {
+    timeline.durations().into_keys().collect()
+}
+
+fn texts(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    for timeline in rows(columns, 0, |summary, _| timeline(summary, "state_timeline")?.with_integers(false).map(Some))?
+    {
+        lists.append_option(timeline.as_ref().map(|of| states(of).into_iter().map(|state| Some(&state.text))));
+    }
+    Ok(Arc::new(lists.finish()))
+}
+
+fn numbers(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
+    lists::<Int64Type>(columns, |of| Ok(states(&of.with_integers(true)?).iter().map(|state| state.number).collect()))
+}
+
+fn times(columns: &[ArrayRef], part: fn(&Period) -> i64) -> Result<ArrayRef> {
+    let times = lists::<TimestampMicrosecondType>(columns, |of| Ok(of.periods.iter().map(part).map(Some).collect()))?;
+    typed(Kind::Timestamptzs, &times)
+}
+
+fn durations(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    lists::<IntervalMonthDayNanoType>(columns, |of| {
+        Ok(of.durations().into_values().map(interval_of).map(Some).collect())
+    })
+}
+
+fn lists<T: ArrowPrimitiveType>(
+    columns: &[ArrayRef],
+    list: impl Fn(Timeline) -> Result<Vec<Option<T::Native>>>,
+) -> Result<ArrayRef> {
+    let lists = rows(columns, 0, |summary, _| list(timeline(summary, "state_timeline")?).map(Some))?;
+    Ok(Arc::new(ListArray::from_iter_primitive::<T, _, _>(lists)))
+}
