@@ -240,6 +240,8 @@ pub struct AlterJob {
     /// Time of the next run; `None` to keep it.
     pub next_start: Option<TimeUs>,
     pub action: Option<Action>,
+    /// `None` to keep the name.
+    pub name: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

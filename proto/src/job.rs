@@ -24,6 +24,10 @@ pub struct Job {
     pub history: JobHistory,
     /// `None` for a policy.
     pub action: Option<Action>,
+    /// The name that its owner has given it.
+    pub name: Option<String>,
+    /// Whether the policy was added beside others of its kind on the same table.
+    pub is_further: bool,
 }
 
 /// The rest of a job that calls a user's routine. Such a job has table 0, and an empty configuration for NULL.

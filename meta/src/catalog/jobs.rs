@@ -55,7 +55,9 @@ impl Catalog {
         let Some(table) = self.tables.get(&job.table).filter(|table| table.hypertable().is_some()) else {
             return Err(Refusal::Conflict(format!("the hypertable of job {} was dropped", job.id)));
         };
-        if self.jobs.values().any(|other| other.table == job.table && other.procedure == job.procedure) {
+        // The access node has compared a further policy with the others. Released logs have none, and replay as before.
+        let is_alike = |other: &Arc<Job>| other.table == job.table && other.procedure == job.procedure;
+        if !job.is_further && self.jobs.values().any(is_alike) {
             let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
             return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
@@ -66,6 +68,7 @@ impl Catalog {
         let mut job = self.job(alter.id)?;
         (job.config, job.schedule, job.is_scheduled) = (alter.config, alter.schedule, alter.is_scheduled);
         job.action = job.action.map(|action| alter.action.unwrap_or(action));
+        job.name = alter.name.or(job.name);
         job.history.next_start = alter.next_start.or(job.history.next_start);
         self.put_job(job);
         Ok(Reply::Done)
@@ -228,7 +231,18 @@ mod tests {
         };
         let (procedure, config) = ("policy_retention".to_owned(), "{}".to_owned());
         let history = JobHistory { next_start: Some(TimeUs(1)), ..JobHistory::default() };
-        Job { id: JOB, procedure, table, config, schedule, is_scheduled: true, history, action: None }
+        Job {
+            id: JOB,
+            procedure,
+            table,
+            config,
+            schedule,
+            is_scheduled: true,
+            history,
+            action: None,
+            name: None,
+            is_further: false,
+        }
     }
 
     /// A catalog with a job and two nodes that could run it.
@@ -316,6 +330,16 @@ mod tests {
         let job = &lab.catalog.jobs[&JOB];
         assert_eq!((job.is_scheduled, job.history.failures, job.history.errors.len()), (false, 2, 2));
         lab.refused(take(3, 1), "40001", "could not serialize access: job 1000 is not scheduled any more");
+    }
+
+    #[test]
+    fn only_a_further_policy_stands_beside_another() {
+        let mut lab = lab();
+        lab.ok(Command::AllocateJob);
+        let second = Job { id: JobId(FIRST_JOB + 1), ..new_job(lab.table("cpu").id) };
+        let message = "hypertable \"cpu\" already has a job with procedure policy_retention";
+        lab.refused(Command::CreateJob(Box::new(second.clone())), "42710", message);
+        lab.ok(Command::CreateJob(Box::new(Job { is_further: true, ..second })));
     }
 
     #[test]

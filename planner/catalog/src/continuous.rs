@@ -113,6 +113,12 @@ impl Aggregate {
         rows_within(&table.namespace, &table.name, time_column(table)?, &TimeSet::from_iter([range]))
     }
 
+    /// The rows of the source that belong to a range of whole buckets.
+    pub fn source_rows(&self, range: TimeRange) -> Result<String, SqlError> {
+        let table = &self.source;
+        rows_within(&table.namespace, &table.name, time_column(table)?, &self.grid()?.times_of(range))
+    }
+
     /// The defining query over a range of whole buckets.
     pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<String, SqlError> {
         let mut query = Arc::unwrap_or_clone(parse_query_text(&self.query)?);

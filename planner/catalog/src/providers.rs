@@ -21,7 +21,7 @@ use crate::routines::function::{described, kernel_of};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::cluster_views::cluster_view;
-use crate::timescale::information::{TIMESCALEDB_INFORMATION, information_table};
+use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
 use crate::timescale::{catalog_functions, maintenance};
 use crate::{sequence_functions, system};
 
@@ -32,6 +32,7 @@ impl Relations for StatementCatalog {
             self.check_table(&table, Privileges::SELECT)?;
             return self.check_past_table(&table);
         }
+        check_provided(schema, name)?;
         self.check_read(schema, name)?;
         if self.overlay.past.is_some() {
             self.resolve(&written).map_or(Ok(()), |table| self.check_past_table(&table))?;

@@ -157,7 +157,7 @@ pub fn has_hidden(table: &Table) -> bool {
 pub struct Deferred(Arc<Mutex<Vec<Command>>>);
 
 impl Deferred {
-    pub(crate) fn push(&self, command: Command) {
+    pub fn push(&self, command: Command) {
         self.lock().push(command);
     }
 

@@ -6,5 +6,6 @@ mod chunk_rows;
 pub mod catalog_functions;
 mod backup_views;
 pub(crate) mod cluster_views;
+mod settings_views;
 pub(crate) mod information;
 pub(crate) mod maintenance;

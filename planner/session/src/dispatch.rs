@@ -9,7 +9,6 @@ use meridian_planner_catalog::system::EXTENSION;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::continuous::ContinuousStatement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
@@ -55,16 +54,13 @@ impl Session {
             Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
             Statement::ComputedCall(call) => Box::pin(self.computed_call(call, parameters, cancel)).await,
             Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
-            Statement::AlterCompression(alter) => self.set_compression(alter, cancel).await,
+            Statement::AlterCompression(alter) => Box::pin(self.set_compression(alter, cancel)).await,
             Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
             Statement::CreateObject(create) => self.create_object(create, cancel).await,
             Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
             Statement::Role(role) => self.change_roles(role, cancel).await,
             Statement::Call(query) => match Box::pin(self.called_refresh(query, parameters, cancel)).await? {
-                Some(refresh) => {
-                    let refresh = Statement::Continuous(ContinuousStatement::Refresh(refresh).into());
-                    Box::pin(self.run_statement(&refresh, &[], cancel)).await
-                }
+                Some((refresh, batches)) => Box::pin(self.refresh_in_batches(refresh, batches, cancel)).await,
                 None => self.call(query, parameters, cancel).await,
             },
             Statement::Code(code) => self.run_code(code, parameters).await,

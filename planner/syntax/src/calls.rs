@@ -15,20 +15,30 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 15] = [
+pub const PROCEDURES: [&str; 25] = [
+    "add_columnstore_policy",
+    "attach_chunk",
     "backup_cluster",
     "cleanup_copy_chunk_operation",
+    "convert_to_columnstore",
+    "convert_to_rowstore",
     "copy_chunk",
+    "detach_chunk",
     "drop_backup",
+    "merge_chunks",
+    "merge_chunks_concurrently",
     "move_chunk",
     "policy_backup",
+    "policy_compaction",
     "policy_compression",
     "policy_reorder",
     "policy_retention",
     "recompress_chunk",
+    "remove_columnstore_policy",
     "restore_cluster",
     "restore_table",
     "run_job",
+    "split_chunk",
     REFRESH,
     REFRESH_POLICY,
 ];
@@ -108,7 +118,9 @@ pub fn called_procedure(call: &ast::Query, names: &[&'static str]) -> Option<(&'
     let (called, FunctionArguments::List(list)) = (function_name(&function.name)?, &function.args) else { return None };
     let name = *names.iter().find(|name| hidden_name(name) == called)?;
     let arguments = match name {
-        REFRESH => by_position(&list.args, &["continuous_aggregate", "window_start", "window_end"], &["force"])?,
+        REFRESH => {
+            by_position(&list.args, &["continuous_aggregate", "window_start", "window_end"], &["force", "options"])?
+        }
         _ => by_position(&list.args, &["job_id", "config"], &[])?,
     };
     select.projection = numbered_items(arguments.iter());
@@ -160,7 +172,7 @@ mod tests {
         };
         assert!(placed("'v', 1, 2").is_some());
         assert_eq!(placed("'v', window_end => 2, window_start := 1"), placed("'v', 1, 2, NULL"));
-        for unfit in ["'v', 1", "'v', 1, 2, true, 3", "'v', 1, 2, window_end => 2", "'v', window_start => 1, 2"] {
+        for unfit in ["'v', 1", "'v', 1, 2, true, NULL, 3", "'v', 1, 2, window_end => 2", "'v', window_start => 1, 2"] {
             assert_eq!(placed(unfit), None, "{unfit}");
         }
     }

@@ -454,12 +454,18 @@ pub struct AlterCompression {
     pub options: CompressionOptions,
 }
 
-/// Options of compression, as written.
+/// TimescaleDB's options of a hypertable, as written. An option that is `None` stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompressionOptions {
-    pub compress: bool,
+    pub compress: Option<bool>,
     pub segment_by: Option<String>,
     pub order_by: Option<String>,
+    /// The columns of `sparse_index`.
+    pub indexed: Option<Vec<String>>,
+    pub is_direct: Option<bool>,
+    pub chunk_interval: Option<ChunkInterval>,
+    /// Whether this is a RESET, which does not enable compression.
+    pub is_reset: bool,
 }
 
 /// A call of `create_hypertable` or `create_distributed_hypertable`.

@@ -60,6 +60,8 @@ impl From<Job> for wire::Job {
             is_scheduled: job.is_scheduled,
             history: Some(job.history.into()),
             action: job.action.map(Into::into),
+            name: job.name,
+            is_further: job.is_further,
         }
     }
 }
@@ -77,6 +79,8 @@ impl TryFrom<wire::Job> for Job {
             is_scheduled: wire.is_scheduled,
             history: wire.history.unwrap_or_default().into(),
             action: wire.action.map(Into::into),
+            name: wire.name,
+            is_further: wire.is_further,
         })
     }
 }
@@ -152,6 +156,7 @@ impl From<AlterJob> for wire::AlterJob {
             is_scheduled: alter.is_scheduled,
             next_start: alter.next_start.map(|time| time.0),
             action: alter.action.map(Into::into),
+            name: alter.name,
         }
     }
 }
@@ -167,6 +172,7 @@ impl TryFrom<wire::AlterJob> for AlterJob {
             is_scheduled: wire.is_scheduled,
             next_start: wire.next_start.map(TimeUs),
             action: wire.action.map(Into::into),
+            name: wire.name,
         })
     }
 }
@@ -260,6 +266,8 @@ mod tests {
             schedule,
             is_scheduled: true,
             history,
+            name: Some("nightly".into()),
+            is_further: true,
         }
     }
 
@@ -269,8 +277,15 @@ mod tests {
         assert_eq!(CatalogObject::try_from(wire::CatalogObject::from(catalog_object.clone())), Ok(catalog_object));
         let id = JobId(1000);
         let (schedule, config) = (job().schedule, "{}".to_owned());
-        let alter =
-            AlterJob { id, config, schedule, is_scheduled: false, next_start: Some(TimeUs(9)), action: job().action };
+        let alter = AlterJob {
+            id,
+            config,
+            schedule,
+            is_scheduled: false,
+            next_start: Some(TimeUs(9)),
+            action: job().action,
+            name: job().name,
+        };
         let change = |change| {
             let sealed = vec![(ChunkId(1), Epoch(2))];
             Command::ChangeDimensions(ChangeDimensions { namespace: "a".into(), table: "b".into(), change, sealed })

@@ -267,14 +267,11 @@ async fn settings_are_checked_as_timescaledb_does() {
     assert_eq!(sql.rows(enabled).await, ["m|f"]);
     sql.run(ENABLE).await;
     assert_eq!(sql.rows(enabled).await, ["m|t"]);
-    let unsaid = "must specify a column to segment by".to_owned();
-    assert_eq!(sql.fail(&set("timescaledb.compress")).await, ("0A000".to_owned(), unsaid));
 
     load(&sql).await;
     let chunk = sql.one("SELECT show_chunks('m') LIMIT 1").await;
     sql.run(&format!("SELECT compress_chunk('{chunk}')")).await;
-    let fixed = ("0A000".to_owned(), "cannot change configuration on already compressed chunks".to_owned());
-    assert_eq!(sql.fail(ENABLE).await, fixed);
+    let fixed = ("0A000".to_owned(), "cannot disable compression on a hypertable with compressed chunks".to_owned());
     assert_eq!(sql.fail(&set("timescaledb.compress = false")).await, fixed);
     sql.run(&format!("SELECT decompress_chunk('{chunk}')")).await;
     sql.run(&set("timescaledb.compress = false")).await;
@@ -334,7 +331,7 @@ async fn chunks_are_named_in_every_form_and_mistakes_have_postgresqls_errors() {
             "42883",
             "function compress_chunk(unknown, nothing => boolean) does not exist".to_owned(),
         ),
-        (format!("SELECT decompress_chunk('{chunk}')"), "55000", format!("chunk \"{name}\" is not compressed")),
+        (format!("SELECT decompress_chunk('{chunk}', false)"), "55000", format!("chunk \"{name}\" is not compressed")),
         (
             format!("CALL recompress_chunk('{chunk}')"),
             "P0001",

@@ -45,6 +45,7 @@ mod leaves;
 mod limits;
 mod long_texts;
 mod lost_locks;
+mod manual;
 mod membership;
 mod memory;
 mod migrations;

@@ -62,6 +62,7 @@ fn adding(job: &Job, path: &str) -> Result<String, SqlError> {
         (interval(schedule.interval)?, interval(schedule.runtime_max)?, interval(schedule.retry_period)?);
     let first = literal(&ScalarValue::TimestampMicrosecond(schedule.initial_start.map(|at| at.0), Some("UTC".into())))?;
     let zone = schedule.time_zone.as_deref().map_or_else(|| "NULL".to_owned(), quoted);
+    let named = job.name.as_deref().map(|name| format!(", job_name => {}", quoted(name))).unwrap_or_default();
     let next = match job.history.next_start {
         Some(TimeUs::INFINITY) => "'infinity'".to_owned(),
         _ if schedule.is_fixed => "NULL".to_owned(),
@@ -71,7 +72,7 @@ fn adding(job: &Job, path: &str) -> Result<String, SqlError> {
     let (procedure, config) = (quoted(&job.procedure), quoted(&job.config));
     let (is_fixed, retries) = (schedule.is_fixed, schedule.retries_max);
     Ok(format!(
-        "DECLARE job integer := add_job({procedure}, {every}, fixed_schedule => false,
+        "DECLARE job integer := add_job({procedure}, {every}, fixed_schedule => false{named},
     config => {config}::jsonb || jsonb_build_object('{key}', {path}::text));
 BEGIN
     PERFORM alter_job(job, scheduled => {is_scheduled}, fixed_schedule => {is_fixed}, timezone => {zone},

@@ -9,6 +9,7 @@ mod data_nodes;
 mod backups;
 mod backup_policy;
 mod dimensions;
+mod hints;
 mod policies;
 mod jobs;
 mod policy_sets;
@@ -27,8 +28,8 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use datafusion::scalar::ScalarValue;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
@@ -42,8 +43,8 @@ use meridian_proto::command::{Command, Reply};
 pub use self::backup_policy::is_backup_policy;
 pub use self::chunk_lists::time_bound;
 use self::policies::Policy;
-pub use self::policies::{call_of, refresh_of_job};
-pub(crate) use self::views::{JobView, job_errors, job_stats, jobs_view, policy_columns, policy_rows};
+pub use self::policies::{batches_of, call_of, default_policy, refresh_of_job};
+pub(crate) use self::views::{JobView, job_errors, job_history, job_stats, jobs_view, policy_columns, policy_rows};
 use super::chunk_rows::Sizes;
 use crate::statement_catalog::StatementCatalog;
 
@@ -107,6 +108,20 @@ const FUNCTIONS: &[Function] = &[
     function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
     function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
     function("remove_compression_policy", Returns::Bool, |call| policies::remove(Policy::Compression, call).boxed()),
+    procedure("add_columnstore_policy", |call| policies::add(Policy::Compression, call).map_ok(|_| nothing()).boxed()),
+    procedure("remove_columnstore_policy", |call| {
+        policies::remove(Policy::Compression, call).map_ok(|_| nothing()).boxed()
+    }),
+    function("add_compaction_policy", Returns::Int4, |call| policies::add_compaction(call).boxed()),
+    function("remove_compaction_policy", Returns::Void, |call| policies::remove(Policy::Compaction, call).boxed()),
+    procedure("policy_compaction", |call| policies::run_call(Policy::Compaction, call).boxed()),
+    function("enable_chunk_skipping", Returns::Record, |call| hints::enable_skipping(call).boxed()),
+    function("disable_chunk_skipping", Returns::Record, |call| hints::disable_skipping(call).boxed()),
+    procedure("merge_chunks", |call| hints::refuse_new_ranges(call).boxed()),
+    procedure("merge_chunks_concurrently", |call| hints::refuse_new_ranges(call).boxed()),
+    procedure("split_chunk", |call| hints::refuse_new_ranges(call).boxed()),
+    procedure("attach_chunk", |call| hints::refuse_chunk_as_table(call).boxed()),
+    procedure("detach_chunk", |call| hints::refuse_chunk_as_table(call).boxed()),
     function("add_policies", Returns::Bool, |call| policy_sets::add(call).boxed()),
     function("alter_policies", Returns::Bool, |call| policy_sets::alter(call).boxed()),
     function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
@@ -121,6 +136,9 @@ const FUNCTIONS: &[Function] = &[
         chunk_lists::sizes(Sizes::HypertableCompression, call).boxed()
     }),
     function("hypertable_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Hypertable, call).boxed()),
+    function("hypertable_approximate_detailed_size", Returns::List, |call| {
+        chunk_lists::sizes(Sizes::Total, call).boxed()
+    }),
     function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Chunks, call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job(call).boxed()),
@@ -263,6 +281,15 @@ impl StatementCatalog {
             None => {
                 self.maintenance.propose(command).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::change`], for commands that take effect together.
+    async fn change_all(&self, commands: Vec<Command>) -> Result<(), SqlError> {
+        match &self.deferred {
+            Some(deferred) => commands.into_iter().for_each(|command| deferred.push(command)),
+            None => drop(self.change_now(Command::Batch(commands)).await?),
         }
         Ok(())
     }

@@ -23,6 +23,8 @@ pub(super) enum Sizes {
     ChunkCompression,
     HypertableCompression,
     Hypertable,
+    /// The hypertable on all nodes together.
+    Total,
     Chunks,
 }
 
@@ -36,6 +38,7 @@ impl StatementCatalog {
             Sizes::ChunkCompression => look.compression_stats(),
             Sizes::HypertableCompression => look.compression_sums(),
             Sizes::Hypertable => look.detailed_size(self),
+            Sizes::Total => vec![parts(Some(look.chunks.iter().map(|(.., sizes)| sizes.bytes).sum())).into()],
             Sizes::Chunks => look.chunk_sizes(),
         })
     }

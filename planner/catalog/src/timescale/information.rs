@@ -15,8 +15,9 @@ use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ColumnId, SqlType};
 
-use super::catalog_functions::{JobView, job_errors, job_stats, jobs_view};
+use super::catalog_functions::{JobView, job_errors, job_history, job_stats, jobs_view};
 use super::chunk_rows::{data_nodes_of, node_name};
+use super::settings_views::{chunk_settings, hypertable_settings};
 use crate::actor::role_name;
 use crate::continuous::Aggregate;
 use crate::relation::{INTERNAL, chunk_name};
@@ -26,7 +27,7 @@ use crate::virtual_table::{Row, VirtualTable, count, text, texts};
 pub(crate) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";
 /// Names of the views that `information_table` provides. Their OIDs depend on their positions, so new names must be
 /// added at the end.
-pub(crate) const INFORMATION_VIEWS: [&str; 9] = [
+pub(crate) const INFORMATION_VIEWS: [&str; 14] = [
     "hypertables",
     "dimensions",
     "chunks",
@@ -36,6 +37,11 @@ pub(crate) const INFORMATION_VIEWS: [&str; 9] = [
     "job_stats",
     "job_errors",
     "continuous_aggregates",
+    "job_history",
+    "hypertable_compression_settings",
+    "hypertable_columnstore_settings",
+    "chunk_compression_settings",
+    "chunk_columnstore_settings",
 ];
 
 type Columns = &'static [(&'static str, SqlType)];
@@ -45,7 +51,9 @@ const NULL_TEXT: ScalarValue = ScalarValue::Utf8(None);
 
 pub(crate) fn information_table(catalog: &StatementCatalog, name: &str) -> Option<Arc<dyn TableProvider>> {
     let (columns, rows): (Vec<(&str, SqlType)>, Rows) = match name {
-        "hypertables" => (with_lists(HYPERTABLES, &["data_nodes", "tablespaces"]), hypertables),
+        "hypertables" => {
+            ([&with_lists(HYPERTABLES, &["data_nodes", "tablespaces"]), PRIMARY_DIMENSION].concat(), hypertables)
+        }
         "dimensions" => (DIMENSIONS.to_vec(), dimensions),
         "compression_settings" => (COMPRESSION_SETTINGS.to_vec(), compression_settings),
         "data_nodes" => (with_lists(DATA_NODES, &["options"]), data_nodes),
@@ -54,6 +62,11 @@ pub(crate) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
         "jobs" => of_jobs(jobs_view()),
         "job_stats" => of_jobs(job_stats()),
         "job_errors" => of_jobs(job_errors()),
+        "job_history" => of_jobs(job_history()),
+        "hypertable_compression_settings" | "hypertable_columnstore_settings" => {
+            return Some(hypertable_settings(catalog));
+        }
+        "chunk_compression_settings" | "chunk_columnstore_settings" => return Some(chunk_settings(catalog)),
         _ => return None,
     };
     let catalog = catalog.clone();
@@ -61,6 +74,16 @@ pub(crate) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
         let rows = rows(&catalog);
         async move { Ok(rows) }.boxed()
     }))
+}
+
+/// Refuses the view of TimescaleDB that has no meaning here.
+pub(crate) fn check_provided(schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+    if (schema, name) != (Some(TIMESCALEDB_INFORMATION), "stat_chunk_activity") {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("{TIMESCALEDB_INFORMATION}.{name} is not supported"))
+        .with_detail("Data nodes count neither the statements nor the decompressed batches of single chunks.")
+        .with_hint("Use chunk_columnstore_stats for sizes, and EXPLAIN ANALYZE for the work of a query."))
 }
 
 fn of_jobs((columns, rows): JobView) -> (Vec<(&'static str, SqlType)>, Rows) {
@@ -106,6 +129,8 @@ const HYPERTABLES: Columns = &[
     ("replication_factor", SqlType::Int2),
 ];
 
+const PRIMARY_DIMENSION: Columns = &[("primary_dimension", SqlType::Text), ("primary_dimension_type", SqlType::Text)];
+
 fn owner_of(catalog: &StatementCatalog, table: &Table) -> String {
     role_name(&catalog.view, catalog.view.access(table.id.0).owner).unwrap_or_default()
 }
@@ -125,6 +150,8 @@ fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
             texts(data_nodes_of(catalog, table)),
             // Tablespaces do not exist.
             ScalarValue::new_null_list(DataType::Utf8, true, 1),
+            column_name(table, hypertable.time_column),
+            ScalarValue::Utf8(column_type(table, hypertable.time_column).map(ToString::to_string)),
         ])
     };
     of_hypertables(catalog).iter().filter_map(row).collect()

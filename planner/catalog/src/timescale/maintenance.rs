@@ -63,6 +63,8 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         "hypertable_size" => Kind::HypertableSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
         _ if RELATION_SIZES.contains(&name) => Kind::RelationSize(RELATION_SIZES.into_iter().find(|n| *n == name)?),
+        _ if name == hidden_name("convert_to_columnstore") => Kind::Maintain(MaintenanceCall::Compress),
+        _ if name == hidden_name("convert_to_rowstore") => Kind::Maintain(MaintenanceCall::Decompress),
         _ if name == hidden_name("recompress_chunk") => Kind::Maintain(MaintenanceCall::Recompress),
         _ => return None,
     };
@@ -86,7 +88,11 @@ impl Kind {
     }
 
     fn parameters(self) -> usize {
-        if matches!(self, Self::Maintain(_)) { 2 } else { 1 }
+        match self {
+            Self::Maintain(MaintenanceCall::Compress) => 3,
+            Self::Maintain(_) => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -126,11 +132,12 @@ impl ScalarUDFImpl for ChunkFunction {
             matches!(t, Utf8 | Utf8View | Int32 | Int64 | UInt32 | Null)
         };
         let is_flag = |t: &DataType| matches!(t, DataType::Boolean | DataType::Utf8 | DataType::Null);
-        let fit = types.first().is_some_and(is_relation) && types.iter().skip(1).all(is_flag);
-        if !fit {
+        let fits = |place: &usize| if *place == 0 { is_relation(&types[0]) } else { is_flag(&types[*place]) };
+        // The arguments after the last wrong one may be defaults, which the caller has not written.
+        if let Some(last) = (0..types.len()).rfind(|place| !fits(place)) {
             let name =
                 |t: &DataType| SqlType::of_arrow(t).map_or_else(|| t.to_string(), |sql_type| base_name(&sql_type));
-            let names: Vec<_> = types.iter().map(name).collect();
+            let names: Vec<_> = types[..=last].iter().map(name).collect();
             return Err(external(no_such_function(self.name(), &names.join(", "))));
         }
         Ok(if matches!(self.call.kind, Kind::Maintain(_)) { DataType::Utf8 } else { DataType::Int64 })
@@ -161,8 +168,8 @@ impl AsyncScalarUDFImpl for ChunkFunction {
     }
 }
 
-/// The arguments of one row: relation and flag, or `None` if one of them is NULL.
-type Arguments = Option<(String, bool)>;
+/// The arguments of one row: relation and flags, or `None` if one of them is NULL.
+type Arguments = Option<(String, [bool; 2])>;
 
 fn rows_of(args: &ScalarFunctionArgs) -> Result<Vec<Arguments>> {
     let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
@@ -171,8 +178,9 @@ fn rows_of(args: &ScalarFunctionArgs) -> Result<Vec<Arguments>> {
         if columns.iter().any(|column| column.is_null(row) || column.data_type().is_null()) {
             return Ok(None);
         }
-        let flag = columns.get(1).map(|column| flag_at(column, row)).transpose()?;
-        Ok(relation_at(&columns[0], row).map(|relation| (relation, flag.unwrap_or(false))))
+        let flag = |place: usize| columns.get(place).map_or(Ok(false), |column| flag_at(column, row));
+        let flags = [flag(1)?, flag(2)?];
+        Ok(relation_at(&columns[0], row).map(|relation| (relation, flags)))
     };
     (0..args.number_rows).map(row).collect()
 }
@@ -229,9 +237,9 @@ struct Call {
 
 impl Call {
     async fn run(self: Arc<Self>, arguments: Arguments) -> Result<Answer, SqlError> {
-        let Some((relation, flag)) = arguments else { return Ok(Answer::Null) };
+        let Some((relation, flags)) = arguments else { return Ok(Answer::Null) };
         match self.kind {
-            Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flag).await,
+            Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
             Kind::HypertableSize => self.hypertable_size(&relation).await,
             Kind::RelationSize(_) => self.relation_size(&relation).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
@@ -242,7 +250,7 @@ impl Call {
         &self,
         maintenance: MaintenanceCall,
         relation: &str,
-        is_lenient: bool,
+        [is_lenient, is_anew]: [bool; 2],
     ) -> Result<Answer, SqlError> {
         if self.environment.read_only {
             let message = format!("cannot execute {}() in a read-only transaction", self.kind.name());
@@ -252,16 +260,26 @@ impl Call {
         let Relation::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
         self.catalog.check_table_owner(table)?;
         match maintenance {
-            MaintenanceCall::Compress => self.compress(table, chunk, is_lenient).await,
+            MaintenanceCall::Compress => self.compress(table, chunk, is_lenient, is_anew).await,
             MaintenanceCall::Decompress => self.decompress(table, chunk, is_lenient).await,
             MaintenanceCall::Recompress => self.recompress(table, chunk, is_lenient).await,
         }
     }
 
-    async fn compress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
+    /// Also compresses the rows that a compressed chunk has got since. `is_anew`: all rows get the present order.
+    async fn compress(
+        &self,
+        table: &Table,
+        chunk: &Chunk,
+        if_not_compressed: bool,
+        is_anew: bool,
+    ) -> Result<Answer, SqlError> {
         check_enabled(table)?;
-        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Compress).await?;
-        if !maintained.changed {
+        let maintain = |maintenance| self.catalog.maintenance.maintain(chunk.id, maintenance);
+        if is_anew {
+            maintain(Maintenance::Decompress).await?;
+        }
+        if !maintain(Maintenance::Compress).await?.changed && !maintain(Maintenance::Recompress).await?.changed {
             let message = format!("chunk \"{}\" is already compressed", name_of(table, chunk).name());
             self.tell(DUPLICATE_OBJECT, message, if_not_compressed)?;
         }

@@ -1,18 +1,21 @@
-//! ALTER TABLE ... SET (timescaledb.compress ...).
+//! ALTER TABLE ... SET and RESET with TimescaleDB's options: compression and the width of chunks.
 
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::continuous::time_column;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::AlterCompression;
+use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions};
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
-use meridian_proto::command::{Command, SetCompression};
-use meridian_proto::compression::Compression;
+use meridian_proto::command::{ChangeDimensions, Command, DimensionChange, SetCompression};
+use meridian_proto::compression::{Compression, CompressionChange, OrderBy, OrderByName};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION};
+use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::done;
+use super::hypertable::interval_of;
+use super::{done, named_column};
 use crate::session::Session;
 use crate::stream::cancellable;
 
@@ -23,8 +26,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("ALTER TABLE")?;
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        let catalog = self.catalog_now(cancel).await?;
         let Some(table) = catalog.resolve(&alter.table) else {
             let missing = alter.table.not_found();
             if !alter.if_exists {
@@ -35,41 +37,87 @@ impl Session {
         };
 
         catalog.check_table_owner(&table)?;
+        // The command repeats the options that stay, so it would undo a concurrent change of them.
+        self.lock_definition(&table, LockMode::ShareUpdateExclusive, &catalog, cancel).await?;
+        let (options, table) = (&alter.options, self.current_catalog().target(&alter.table)?);
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"timescaledb\""));
         };
-        let change = alter.options.change()?;
-        if hypertable.compression.is_some() {
-            cancellable(cancel, check_no_compressed_chunks(&catalog, &table)).await?;
+        self.tell_hints(options, &table)?;
+        if let Some(interval) = options.chunk_interval {
+            let change = DimensionChange::ChunkInterval(interval_of(interval, &time_column(&table)?.sql_type)?);
+            let (namespace, table) = (table.namespace.clone(), table.name.clone());
+            self.keep(Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed: vec![] }))?;
         }
-        // Meta repeats this check when it applies the command.
-        let changed = |change| {
-            Compression::changed(hypertable.compression.as_ref(), change, &table.schema, hypertable.time_column)
-        };
-        let compression = change.as_ref().map(changed).transpose()?;
-        let command = Command::SetCompression(SetCompression {
-            namespace: table.namespace.clone(),
-            table: table.name.clone(),
-            change,
-        });
-        let Some(open) = &mut self.transaction else {
-            self.propose(command, cancel).await?;
-            return Ok(done("ALTER TABLE"));
-        };
-        let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
-        let altered = Arc::new(Table { kind, ..Table::clone(&table) });
-        open.alter_at_commit(command, altered);
+        if options.is_about_compression() && (hypertable.compression.is_some() || !options.is_reset) {
+            self.change_compression(options.change()?, &table, hypertable, &catalog, cancel).await?;
+        }
         Ok(done("ALTER TABLE"))
+    }
+
+    async fn change_compression(
+        &mut self,
+        change: Option<CompressionChange>,
+        table: &Table,
+        hypertable: &Hypertable,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let before = hypertable.compression.as_ref();
+        let change = change.map(|change| with_unchanged(change, before, table));
+        // Meta repeats this check when it applies the command.
+        let changed = |change| Compression::changed(before, change, &table.schema, hypertable.time_column);
+        let compression = change.as_ref().map(changed).transpose()?;
+        if before.is_some() && before != compression.as_ref() {
+            let sizes = cancellable(cancel, catalog.sizes_of(table)).await?;
+            if sizes.values().any(|sizes| sizes.is_compressed) {
+                if compression.is_none() {
+                    return Err(SqlError::unsupported(
+                        "cannot disable compression on a hypertable with compressed chunks",
+                    )
+                    .with_hint("Decompress its chunks first."));
+                }
+                let (message, hint) =
+                    ("compressed chunks keep their order", "Use compress_chunk(chunk, recompress => true).");
+                self.environment().tell("NOTICE", message.to_owned(), Some(hint));
+            }
+        }
+        if let Some(id) = catalog.default_policy_of(table.id).filter(|_| compression.is_none()) {
+            self.open_mut()?.deferred().push(Command::DropJob { id });
+        }
+        let command = SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change };
+        let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
+        self.open_mut()?.alter_at_commit(Command::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));
+        Ok(())
+    }
+
+    /// Tells which options have no effect.
+    fn tell_hints(&mut self, options: &CompressionOptions, table: &Table) -> Result<(), SqlError> {
+        if let Some(columns) = options.indexed.as_ref().filter(|columns| !columns.is_empty()) {
+            columns.iter().try_for_each(|name| named_column(table, name).map(drop))?;
+            let message = "sparse_index has no effect: scans always skip rows by the ranges of their columns";
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
+        if options.is_direct == Some(true) {
+            let message = "direct_compress has no effect: rows are always written as encoded columns";
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
+        Ok(())
     }
 }
 
-/// Refuses the change if chunks are compressed already, since they keep the settings with which they were compressed.
-async fn check_no_compressed_chunks(catalog: &StatementCatalog, table: &Table) -> Result<(), SqlError> {
-    let sizes = catalog.sizes_of(table).await?;
-    if sizes.values().all(|sizes| !sizes.is_compressed) {
-        return Ok(());
-    }
-    let message = "cannot change configuration on already compressed chunks";
-    Err(SqlError::unsupported(message)
-        .with_detail("There are compressed chunks that prevent changing the existing compression configuration."))
+/// Fills in the lists that a statement leaves out. A column that moves to the other list leaves its own.
+fn with_unchanged(change: CompressionChange, before: Option<&Compression>, table: &Table) -> CompressionChange {
+    let Some(before) = before else { return change };
+    let name = |id| table.schema.column(id).map(|column| column.name.clone()).unwrap_or_default();
+    let named =
+        |by: &OrderBy| OrderByName { column: name(by.column), descending: by.descending, nulls_first: by.nulls_first };
+    let segment_by = change.segment_by.unwrap_or_else(|| {
+        let is_ordered = |column: &String| change.order_by.iter().flatten().any(|by| by.column == *column);
+        before.segment_by.iter().map(|id| name(*id)).filter(|column| !is_ordered(column)).collect()
+    });
+    let order_by = change
+        .order_by
+        .unwrap_or_else(|| before.order_by.iter().map(named).filter(|by| !segment_by.contains(&by.column)).collect());
+    CompressionChange { segment_by: Some(segment_by), order_by: Some(order_by) }
 }

@@ -172,7 +172,9 @@ pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<
 }
 
 pub(crate) fn foreign_to_hypertable(table: &Table) -> SqlError {
-    SqlError::unsupported(format!("cannot have a foreign key to hypertable \"{}\"", table.name))
+    SqlError::unsupported(format!("cannot have a foreign key to hypertable \"{}\"", table.name)).with_detail(
+        "Chunks are dropped without a look at their rows, so a reference to a row could not be kept valid.",
+    )
 }
 
 /// Refuses a foreign key whose values cannot be compared with those of its key.

@@ -3,6 +3,7 @@
 
 mod difference;
 mod refresh;
+mod batches;
 mod create;
 mod alter;
 

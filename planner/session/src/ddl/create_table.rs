@@ -13,7 +13,6 @@ use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, OnCommit};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
-use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
 use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
@@ -40,10 +39,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
         if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
-            let options = self.fit_copies(&create.options, &name);
-            for statement in self.parse(&table_options::script(&options, &name)?)? {
-                Box::pin(self.dispatch(&statement, &[], cancel)).await?;
-            }
+            Box::pin(self.apply_options(&create.options, &name, cancel)).await?;
         }
         Ok(done("CREATE TABLE"))
     }

@@ -10,9 +10,10 @@ use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, record_field};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::timescale::catalog_functions::default_policy;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{ChunkInterval, ComputedCall, HypertableCall};
-use meridian_planner_syntax::statements::table_options::Options;
+use meridian_planner_syntax::statements::table_options::{Options, partition_column, script, takes_defaults};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
@@ -131,8 +132,31 @@ impl Session {
         }
     }
 
+    /// Turns the table that CREATE TABLE has just made into the hypertable of its options.
+    pub(crate) async fn apply_options(
+        &mut self,
+        options: &Options,
+        name: &Name,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (options, table) = (self.fit_copies(options, name), self.describing_catalog(false).await?.target(name)?);
+        if !options.contains_key("partition_column") {
+            let message = format!("using column \"{}\" as partitioning column", partition_column(&options, &table)?);
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
+        for statement in self.parse(&script(&options, &table)?)? {
+            Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+        }
+        if takes_defaults(&options)
+            && let Some(query) = default_policy(&self.definition(table.id).await?.0)?
+        {
+            self.rows_of(&query, cancel).await?;
+        }
+        Ok(())
+    }
+
     /// The options of CREATE TABLE with no more copies than there are data nodes, so that a dump fits any cluster.
-    pub(crate) fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
+    fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
         let nodes = self.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
         let mut options = options.clone();
         if let Some(factor) = options.get_mut("replication_factor")
@@ -351,6 +375,14 @@ fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>)
 pub(crate) fn check_range_type(column: &Column) -> Result<(), SqlError> {
     if column.sql_type.is_time() {
         return Ok(());
+    }
+    if column.sql_type == SqlType::Uuid {
+        return Err(SqlError::unsupported(format!(
+            "partitioning by the uuid column \"{}\" is not supported",
+            column.name
+        ))
+        .with_detail("Chunks are divided and sorted by times or integers.")
+        .with_hint("Partition by a timestamptz column, which uuid_timestamp can fill."));
     }
     let message = format!("invalid type for dimension \"{}\"", column.name);
     Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint("Use an integer, timestamp, or date type."))

@@ -79,7 +79,7 @@ fn chunks_are_compressed_and_decompressed_once() {
     assert_eq!(bench.texts(&format!("SELECT compress_chunk('{FIRST}')")), [FIRST]);
     refused(
         &bench,
-        &format!("SELECT compress_chunk('{FIRST}')"),
+        &format!("SELECT compress_chunk('{FIRST}', false)"),
         "42710",
         "chunk \"_dist_hyper_1_100_chunk\" is already compressed",
     );
@@ -88,7 +88,7 @@ fn chunks_are_compressed_and_decompressed_once() {
     assert_eq!(notices(&bench), ["chunk \"_dist_hyper_1_100_chunk\" is already compressed"]);
     assert_eq!(bench.source.compressed.lock().unwrap().len(), 12);
 
-    let one = format!("SELECT decompress_chunk('{FIRST}')");
+    let one = format!("SELECT decompress_chunk('{FIRST}', false)");
     assert_eq!(bench.texts(&one), [FIRST]);
     refused(&bench, &one, "55000", "chunk \"_dist_hyper_1_100_chunk\" is not compressed");
     assert_eq!(bench.texts(&format!("SELECT decompress_chunk('{FIRST}', true)")), ["NULL"]);

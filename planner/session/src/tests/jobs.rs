@@ -103,9 +103,9 @@ fn a_job_is_altered_in_a_select_list_and_in_from() {
     assert_eq!(
         record,
         "(1000,00:05:00,00:05:00,3,00:05:00,t,\"{\"\"drop_after\"\": \"\"1 day\"\", \"\"hypertable_id\"\": 1}\",\
-         \"2030-01-01 00:00:00+00\",_timescaledb_functions.policy_retention_check,f,,)"
+         \"2030-01-01 00:00:00+00\",_timescaledb_functions.policy_retention_check,f,,,\"Retention Policy [1000]\")"
     );
-    assert_eq!(bench.texts("SELECT * FROM alter_job(7, if_exists => true)"), [["NULL"; 12].join("|")]);
+    assert_eq!(bench.texts("SELECT * FROM alter_job(7, if_exists => true)"), [["NULL"; 13].join("|")]);
     assert_eq!(notices(&bench), ["job 7 not found, skipping"]);
 }
 

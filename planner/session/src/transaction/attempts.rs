@@ -78,8 +78,7 @@ impl Session {
             | Statement::Change(_)
             | Statement::CopyFrom(_)
             | Statement::CopyTo(_)
-            | Statement::LockTables(_)
-            | Statement::AlterCompression(_) => RetryPolicy::Repeated,
+            | Statement::LockTables(_) => RetryPolicy::Repeated,
             Statement::Merge(_)
             | Statement::Steps(_)
             | Statement::Truncate { .. }
@@ -88,6 +87,7 @@ impl Session {
             | Statement::Continuous(_)
             | Statement::DropTable { .. }
             | Statement::AlterTable(_)
+            | Statement::AlterCompression(_)
             | Statement::ChangeSpace(_)
             | Statement::CreateObject(_)
             | Statement::AlterObject(_)

@@ -9,6 +9,7 @@ use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNT
 
 use super::alter_table;
 use super::alter_table::TableChange;
+use super::hypertable::chunk_interval;
 use crate::name::Name;
 use crate::statement::{AlterCompression, CompressionOptions, Statement};
 use crate::tokens::{Cursor, tokenize};
@@ -100,58 +101,90 @@ pub(crate) fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
     if sign.is_empty() { cursor.identifier() } else { Err(cursor.error()) }
 }
 
-pub(crate) fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<CompressionOptions, SqlError> {
-    let ours = |definition: &Definition| matches!(definition.namespace.as_deref(), Some(NAMESPACE | "tsdb"));
-    let other = definitions.iter().find(|definition| !ours(definition));
-    if let Some(Definition { namespace: Some(namespace), .. }) = other {
-        return Err(SqlError::new(
-            INVALID_PARAMETER_VALUE,
-            format!("unrecognized parameter namespace \"{namespace}\""),
-        ));
+/// The usual name of an option that has several.
+pub(crate) fn usual_name(name: &str) -> &str {
+    match name {
+        "compress" | "enable_columnstore" => "columnstore",
+        "compress_segmentby" | "segment_by" => "segmentby",
+        "compress_orderby" | "order_by" => "orderby",
+        "compress_index" | "compress_sparse_index" | "index" => "sparse_index",
+        "compress_chunk_interval" => "compress_chunk_time_interval",
+        "partitioning_column" => "partition_column",
+        name => name,
     }
-    match (definitions.iter().any(ours), other) {
-        (false, _) => return Err(SqlError::unsupported("storage parameters of tables are not supported")),
-        (true, _) if resets => return Err(SqlError::unsupported("compression options cannot be reset")),
-        (true, Some(_)) => {
-            let message =
-                "only timescaledb.compress parameters allowed when specifying compression parameters for hypertable";
-            return Err(SqlError::unsupported(message));
+}
+
+pub(crate) fn compression_options(
+    mut definitions: Vec<Definition>,
+    is_reset: bool,
+) -> Result<CompressionOptions, SqlError> {
+    definitions.retain(|definition| !definition.tunes_heap());
+    match definitions.iter().find(|of| !matches!(of.namespace.as_deref(), Some(NAMESPACE | "tsdb"))) {
+        Some(Definition { namespace: Some(namespace), .. }) => {
+            return Err(invalid(format!("unrecognized parameter namespace \"{namespace}\"")));
         }
-        (true, None) => {}
+        Some(_) => return Err(SqlError::unsupported("storage parameters of tables are not supported")),
+        None => {}
     }
-    let mut compress = None;
-    let mut options = CompressionOptions::default();
-    for Definition { name, value, .. } in definitions {
-        let needed =
-            || SqlError::new(INVALID_PARAMETER_VALUE, format!("parameter \"{NAMESPACE}.{name}\" must have a value"));
-        let is_new = match name.as_str() {
-            "compress" | "columnstore" | "enable_columnstore" => {
-                compress.replace(boolean(&name, value.as_deref().unwrap_or("true"))?).is_none()
-            }
-            "compress_segmentby" | "segmentby" => options.segment_by.replace(value.ok_or_else(needed)?).is_none(),
-            "compress_orderby" | "orderby" => options.order_by.replace(value.ok_or_else(needed)?).is_none(),
-            "compress_chunk_time_interval" => {
-                let message = format!("parameter \"{NAMESPACE}.{name}\" is not supported");
-                return Err(SqlError::unsupported(message)
-                    .with_detail("Chunks are not merged while they are compressed.")
-                    .with_hint("Choose a longer chunk_time_interval."));
-            }
-            _ => {
-                return Err(SqlError::new(
-                    INVALID_PARAMETER_VALUE,
-                    format!("unrecognized parameter \"{NAMESPACE}.{name}\""),
-                ));
-            }
-        };
-        if !is_new {
+    let mut options = CompressionOptions { is_reset, ..CompressionOptions::default() };
+    for (place, Definition { name, value, .. }) in definitions.iter().enumerate() {
+        if definitions[..place].iter().any(|earlier| usual_name(&earlier.name) == usual_name(name)) {
             return Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("duplicate parameter \"{NAMESPACE}.{name}\"")));
         }
+        if is_reset && !matches!(usual_name(name), "segmentby" | "orderby" | "sparse_index") {
+            return Err(SqlError::unsupported("only the options segmentby, orderby and sparse_index can be reset"));
+        }
+        set_option(&mut options, name, if is_reset { Some("") } else { value.as_deref() })?;
     }
-    options.compress = compress.ok_or_else(|| {
-        let message = "the option timescaledb.compress must be set to true to enable compression";
-        SqlError::new(INVALID_PARAMETER_VALUE, message)
-    })?;
     Ok(options)
+}
+
+fn set_option(options: &mut CompressionOptions, name: &str, value: Option<&str>) -> Result<(), SqlError> {
+    let text = || value.ok_or_else(|| invalid(format!("parameter \"{NAMESPACE}.{name}\" must have a value")));
+    let flag = || boolean(name, value.unwrap_or("true")).map(Some);
+    match usual_name(name) {
+        "columnstore" => options.compress = flag()?,
+        "segmentby" => options.segment_by = Some(text()?.to_owned()),
+        "orderby" => options.order_by = Some(text()?.to_owned()),
+        "sparse_index" => options.indexed = Some(indexed_columns(text()?)?),
+        "chunk_interval" => options.chunk_interval = Some(chunk_interval(text()?)?),
+        "direct_compress" => options.is_direct = flag()?,
+        "direct_compress_schedule_interval" => {
+            chunk_interval(text()?)?;
+            options.is_direct.get_or_insert(true);
+        }
+        "compress_chunk_time_interval" => {
+            return Err(SqlError::unsupported(format!("parameter \"{NAMESPACE}.{name}\" is not supported"))
+                .with_detail("Chunks are not merged while they are compressed.")
+                .with_hint("Choose a longer chunk_time_interval."));
+        }
+        _ => return Err(invalid(format!("unrecognized parameter \"{NAMESPACE}.{name}\""))),
+    }
+    Ok(())
+}
+
+/// Reads `bloom(a, b), minmax(c)`.
+fn indexed_columns(text: &str) -> Result<Vec<String>, SqlError> {
+    let index = |cursor: &mut Cursor| {
+        let kind = cursor.identifier()?.replace('_', "");
+        if !matches!(kind.trim_start_matches("compress"), "bloom" | "minmax" | "firstlast") {
+            return Err(cursor.error());
+        }
+        cursor.expect(&Token::LParen)?;
+        let mut columns = vec![cursor.identifier()?];
+        while cursor.eat(&Token::Comma) {
+            columns.push(cursor.identifier()?);
+        }
+        cursor.expect(&Token::RParen).map(|()| columns)
+    };
+    column_list(text, index).map(|indexes| indexes.concat()).ok_or_else(|| {
+        SqlError::new(SYNTAX_ERROR, format!("unable to parse sparse index option \"{text}\""))
+            .with_hint("Write kinds and columns: 'bloom(device), minmax(value)'.")
+    })
+}
+
+pub(crate) fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(INVALID_PARAMETER_VALUE, message)
 }
 
 /// Reads a boolean as PostgreSQL's `boolin` does: any beginning of a word for true or false will do.
@@ -169,9 +202,15 @@ pub(crate) fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
 }
 
 impl CompressionOptions {
+    /// Whether an option is about compression, and not only about the width of chunks.
+    pub fn is_about_compression(&self) -> bool {
+        let has_list = self.segment_by.is_some() || self.order_by.is_some() || self.indexed.is_some();
+        self.compress.is_some() || has_list || self.is_direct == Some(true)
+    }
+
     /// The change of the compression settings; `None` turns compression off.
     pub fn change(&self) -> Result<Option<CompressionChange>, SqlError> {
-        if !self.compress {
+        if self.compress == Some(false) {
             if self.segment_by.is_some() || self.order_by.is_some() {
                 return Err(SqlError::unsupported("invalid compression configuration")
                     .with_detail("Cannot set additional compression options when disabling compression."));
@@ -260,7 +299,7 @@ mod tests {
         }
         let found = alter("ALTER TABLE IF EXISTS public.\"T\" SET (TimescaleDB.Compress)");
         assert_eq!(found.table, Name { schema: Some("public".to_owned()), name: "T".to_owned() });
-        assert!(found.if_exists && found.options.compress);
+        assert!(found.if_exists && found.options.compress == Some(true));
     }
 
     #[test]
@@ -310,16 +349,8 @@ mod tests {
             "22023",
             "parameter \"timescaledb.compress_orderby\" must have a value",
         );
-        check(
-            "timescaledb.compress_segmentby = 'a'",
-            "22023",
-            "the option timescaledb.compress must be set to true to enable compression",
-        );
-        check(
-            "timescaledb.compress, fillfactor = 10",
-            "0A000",
-            "only timescaledb.compress parameters allowed when specifying compression parameters for hypertable",
-        );
+        check("tsdb.segmentby = 'a', tsdb.segment_by = 'b'", "42725", "duplicate parameter \"timescaledb.segment_by\"");
+        assert_eq!(parse("ALTER TABLE t SET (tsdb.sparse_index = 'btree(a)')").unwrap_err().sqlstate, "42601");
         check("parallel_workers = 1", "0A000", "storage parameters of tables are not supported");
         check("toast.x = 10", "22023", "unrecognized parameter namespace \"toast\"");
         check(

@@ -11,8 +11,9 @@ use super::alter_table::TableAction;
 use super::compression_settings::{Definition, alter_table, boolean, compression_options, definitions};
 use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
+use super::hypertable::chunk_interval;
 use crate::name::Name;
-use crate::statement::{CompressionOptions, Statement};
+use crate::statement::{ChunkInterval, CompressionOptions, Statement};
 use crate::tokens::Cursor;
 use crate::trees::parse_query;
 
@@ -41,6 +42,7 @@ pub struct NewAggregate {
     pub query: Arc<ast::Query>,
     /// Name of an existing table for the rows.
     pub materialization: Option<String>,
+    pub chunk_interval: Option<ChunkInterval>,
     pub is_real_time: bool,
     pub has_rows: bool,
     pub if_not_exists: bool,
@@ -60,6 +62,16 @@ pub struct Refresh {
     pub window: TimeRange,
     /// Whether buckets are computed again even if their source has not changed.
     pub is_forced: bool,
+}
+
+/// How a refresh is cut into transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct Batches {
+    /// Buckets in each batch, at least one.
+    pub buckets: u32,
+    /// Batches after which the refresh ends, and leaves the other buckets stale.
+    pub count_max: u32,
+    pub is_newest_first: bool,
 }
 
 /// pg_dump writes an aggregate as CREATE VIEW, and quotes the names of its options.
@@ -97,6 +109,8 @@ fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
     }
     let is_real_time = take_flag(&mut options, "materialized_only")? == Some(false);
     let materialization = take(&mut options, "materialization").and_then(|option| option.value);
+    let width = take(&mut options, "chunk_interval").map(|option| option.value.unwrap_or_default());
+    let chunk_interval = width.as_deref().map(chunk_interval).transpose()?;
     // Segments need no indexes, and only final values are stored.
     take_flag(&mut options, "create_group_indexes")?;
     take_flag(&mut options, "finalized")?;
@@ -111,15 +125,22 @@ fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
     cursor.expect_word("as")?;
     let (tokens, has_rows) = without_data(cursor.rest());
     let (query, has_rows) = (parse_query(cursor.text, tokens)?, has_rows && materialization.is_none());
-    Ok(NewAggregate { name, columns, query, materialization, is_real_time, has_rows, if_not_exists })
+    Ok(NewAggregate { name, columns, query, materialization, chunk_interval, is_real_time, has_rows, if_not_exists })
 }
 
 fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
     let from_name = cursor.rest();
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let name = qualified(cursor)?;
-    let sets_options = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen) && cursor.eat_word("set");
-    let change = if sets_options { changed_options(cursor)? } else { actions(cursor.text, from_name)? };
+    let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
+    let change = if has_list && cursor.eat_word("set") {
+        changed_options(cursor)?
+    } else if has_list && cursor.eat_word("reset") {
+        let compression = Some(compression_options(options(cursor)?, true)?);
+        cursor.expect_end().map(|()| AggregateChange::Options { is_real_time: None, compression })?
+    } else {
+        actions(cursor.text, from_name)?
+    };
     Ok(ContinuousStatement::Alter { name, if_exists, change })
 }
 

@@ -477,6 +477,11 @@ fn partition_count(count: i64) -> Result<u32, SqlError> {
     }
 }
 
+/// Reads the option `chunk_interval`: a number or an interval.
+pub(crate) fn chunk_interval(text: &str) -> Result<ChunkInterval, SqlError> {
+    text.parse().map(ChunkInterval::Integer).or_else(|_| interval_us(text).map(ChunkInterval::Us))
+}
+
 /// Reads an interval in microseconds. A month counts as 30 days, as in TimescaleDB's chunk intervals.
 fn interval_us(text: &str) -> Result<i64, SqlError> {
     let interval = parse_interval(text).map_err(|error| SqlError::new(error.sqlstate, error.message))?;

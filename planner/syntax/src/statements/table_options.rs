@@ -1,21 +1,21 @@
-//! `CREATE TABLE ... WITH (timescaledb.hypertable, ...)`, as in TimescaleDB 2.20. `pg_class.reloptions` shows a
-//! hypertable in the same form, so that pg_dump writes a statement that creates it again.
+//! `CREATE TABLE ... WITH (timescaledb.hypertable, ...)`. `pg_class.reloptions` shows a hypertable in the same form,
+//! so that pg_dump writes a statement that creates it again.
 
 use std::collections::BTreeMap;
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::SqlType;
 use meridian_proto::catalog::{Dimension, Division, Table};
 use meridian_proto::compression::OrderBy;
-use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_proto::time::US_PER_DAY;
 
-use super::compression_settings::{Definition, boolean, column_list, definitions, value};
-use crate::name::Name;
+use super::compression_settings::{Definition, boolean, column_list, definitions, invalid, usual_name, value};
 use crate::tokens::Cursor;
 
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 7] = [
     "hypertable",
     "partition_column",
     "chunk_interval",
@@ -23,10 +23,12 @@ const NAMES: [&str; 10] = [
     "range_partitions",
     "replication_factor",
     "create_default_indexes",
-    "columnstore",
-    "segmentby",
-    "orderby",
 ];
+/// The options that are passed on to ALTER TABLE, after `columnstore`.
+const OF_COMPRESSION: [&str; 5] =
+    ["segmentby", "orderby", "sparse_index", "direct_compress", "direct_compress_schedule_interval"];
+/// Marks the options of a dump. A dump states all settings and restores its own policies, so it gets no defaults.
+const DUMPED: &str = "dumped";
 
 /// Values by their names without the namespace.
 pub type Options = BTreeMap<String, String>;
@@ -40,9 +42,18 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
     cursor.expect(&Token::LParen)?;
     for Definition { namespace, name, value } in definitions(cursor)?.into_iter().filter(|of| !of.tunes_heap()) {
         // pg_dump quotes namespace and name as one identifier.
+        if namespace.is_none() && name == "timescaledb.hypertable" {
+            options.insert(DUMPED.to_owned(), String::new());
+        }
         let full = namespace.map_or_else(|| name.clone(), |namespace| format!("{namespace}.{name}"));
-        match full.split_once('.') {
-            Some(("timescaledb" | "tsdb", name)) if NAMES.contains(&name) => {
+        match full.split_once('.').map(|(namespace, name)| (namespace, usual_name(name))) {
+            Some(("timescaledb" | "tsdb", "associated_schema" | "associated_table_prefix")) => {
+                return Err(SqlError::unsupported(format!("parameter \"{full}\" is not supported"))
+                    .with_detail("Chunks are not tables of their own, so their names are fixed."));
+            }
+            Some(("timescaledb" | "tsdb", name))
+                if NAMES.contains(&name) || name == "columnstore" || OF_COMPRESSION.contains(&name) =>
+            {
                 if options.insert(name.to_owned(), value.unwrap_or_else(|| "true".to_owned())).is_some() {
                     return Err(invalid(format!("parameter \"{full}\" specified more than once")));
                 }
@@ -52,7 +63,7 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
         }
     }
     if !flag(&options, "hypertable")?.unwrap_or(false) {
-        options.remove("hypertable");
+        options.retain(|name, _| name != "hypertable" && name != DUMPED);
         if !options.is_empty() {
             return Err(invalid("timescaledb options require the option timescaledb.hypertable"));
         }
@@ -60,12 +71,24 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
     Ok(options)
 }
 
+/// The column that the options name, or else the table's first timestamp.
+pub fn partition_column<'a>(options: &'a Options, table: &'a Table) -> Result<&'a str, SqlError> {
+    let first = table.schema.columns.iter().find(|of| matches!(of.sql_type, SqlType::Timestamp | SqlType::Timestamptz));
+    options.get("partition_column").or(first.map(|column| &column.name)).map(String::as_str).ok_or_else(|| {
+        SqlError::new(UNDEFINED_COLUMN, "partition column could not be determined")
+            .with_hint("The table has no timestamp. Name a column with timescaledb.partition_column.")
+    })
+}
+
+/// Whether a table with these options gets a compression policy, if it has compression.
+pub fn takes_defaults(options: &Options) -> bool {
+    !options.contains_key(DUMPED)
+}
+
 /// The statements that turn a new table into the hypertable of its options.
-pub fn script(options: &Options, table: &Name) -> Result<String, SqlError> {
-    let path: Vec<_> = table.schema.iter().chain([&table.name]).map(|part| quote_identifier(part)).collect();
-    let path = path.join(".");
-    let time =
-        options.get("partition_column").ok_or_else(|| invalid("a hypertable needs timescaledb.partition_column"))?;
+pub fn script(options: &Options, table: &Table) -> Result<String, SqlError> {
+    let path = format!("{}.{}", quote_identifier(&table.namespace), quote_identifier(&table.name));
+    let time = partition_column(options, table)?;
     let mut hashed = partitions(options, "hash_partitions")?.into_iter();
     let mut arguments = vec![literal(&path), literal(time)];
     arguments.extend(hashed.next());
@@ -135,9 +158,9 @@ fn partitions(options: &Options, name: &str) -> Result<Vec<String>, SqlError> {
 }
 
 fn compression(options: &Options) -> Result<Option<String>, SqlError> {
-    let setting = |name: &str| Some(format!(", timescaledb.compress_{name} = {}", literal(options.get(name)?)));
-    let settings: String = ["segmentby", "orderby"].into_iter().filter_map(setting).collect();
-    let is_on = flag(options, "columnstore")?.or((!settings.is_empty()).then_some(true));
+    let setting = |name: &str| Some(format!(", timescaledb.{name} = {}", literal(options.get(name)?)));
+    let settings: String = OF_COMPRESSION.into_iter().filter_map(setting).collect();
+    let is_on = flag(options, "columnstore")?.or((takes_defaults(options) || !settings.is_empty()).then_some(true));
     Ok(is_on.map(|is_on| format!("timescaledb.compress = {is_on}{settings}")))
 }
 
@@ -147,7 +170,8 @@ fn shown_width(width: i64, is_integer: bool) -> String {
     unit.map_or_else(|| width.to_string(), |(size, unit)| format!("{} {unit}", width / size))
 }
 
-fn direction(by: &OrderBy) -> &'static str {
+/// The words after a column of `orderby`.
+pub fn direction(by: &OrderBy) -> &'static str {
     match (by.descending, by.nulls_first) {
         (false, false) => "",
         (false, true) => " NULLS FIRST",
@@ -162,8 +186,4 @@ fn flag(options: &Options, name: &str) -> Result<Option<bool>, SqlError> {
 
 fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
-}
-
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(INVALID_PARAMETER_VALUE, message)
 }

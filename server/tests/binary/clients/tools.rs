@@ -53,7 +53,8 @@ async fn a_dump_is_read_back() {
         assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
     }
     let jobs = "SELECT hypertable_name, proc_name, config - 'hypertable_id' - 'mat_hypertable_id', schedule_interval, \
-                scheduled, fixed_schedule, initial_start, max_retries FROM timescaledb_information.jobs ORDER BY 1";
+                scheduled, fixed_schedule, initial_start, max_retries, split_part(application_name, '[', 1) \
+                FROM timescaledb_information.jobs ORDER BY 1, 2, 4";
     assert_eq!(old.rows(jobs).await, new.rows(jobs).await);
     assert_eq!(new.rows("SELECT max FROM daily ORDER BY day").await, ["2.50", "-"]);
     assert_eq!(new.one("INSERT INTO app.sites (name) VALUES ('new') RETURNING id > 2").await, "t");

@@ -92,8 +92,9 @@ SELECT num_dimensions, num_chunks, compression_enabled FROM timescaledb_informat
 
 -- The views have TimescaleDB's numbers of columns.
 SELECT table_name, count(*) FROM information_schema.columns WHERE table_schema = 'timescaledb_information' GROUP BY 1 ORDER BY 1;
---> chunks|14; compression_settings|7; continuous_aggregates|11; data_nodes|3; dimensions|10; hypertables|10
---> job_errors|8; job_stats|12; jobs|18
+--> chunk_columnstore_settings|5; chunk_compression_settings|5; chunks|14; compression_settings|7
+--> continuous_aggregates|11; data_nodes|3; dimensions|10; hypertable_columnstore_settings|5
+--> hypertable_compression_settings|5; hypertables|12; job_errors|8; job_history|11; job_stats|12; jobs|18
 
 CREATE TABLE bound (time int) TABLESPACE slow;
 PREPARE make (text, int) AS SELECT created FROM create_hypertable($1, by_range('time', $2));

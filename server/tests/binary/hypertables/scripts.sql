@@ -84,7 +84,8 @@ ALTER TABLE nothing SET TABLESPACE slow;
 --> error 42P01
 
 -- distributed_exec leaves the rows of other nodes alone.
-CREATE TABLE wide (time int, device int) WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.hash_partitions = 'device 2');
+CREATE TABLE wide (time int, device int) WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.hash_partitions = 'device 2',
+    tsdb.columnstore = false);
 INSERT INTO wide SELECT 1, d FROM generate_series(1, 40) d;
 CALL distributed_exec('DROP TABLE wide', '{dn1}');
 --> error 0A000

@@ -20,11 +20,12 @@ pub(super) struct NewAction {
     pub config: Option<String>,
     pub schedule: Schedule,
     pub is_scheduled: bool,
+    pub name: Option<String>,
 }
 
 impl Call {
     pub(super) async fn add_action(&self, new: NewAction) -> Result<JobId, SqlError> {
-        let NewAction { procedure, check, config, schedule, is_scheduled } = new;
+        let NewAction { procedure, check, config, schedule, is_scheduled, name } = new;
         let (procedure, config) =
             (self.catalog.routine_of_text(&procedure)?.routine.path(), config.unwrap_or_default());
         self.catalog.job_routine(&procedure)?;
@@ -35,7 +36,18 @@ impl Call {
         };
         let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
         let history = JobHistory { next_start, ..JobHistory::default() };
-        let job = Job { id, procedure, table: TableId(0), config, schedule, is_scheduled, history, action };
+        let job = Job {
+            id,
+            procedure,
+            table: TableId(0),
+            config,
+            schedule,
+            is_scheduled,
+            history,
+            action,
+            name,
+            is_further: false,
+        };
         self.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
     }
 
@@ -68,6 +80,7 @@ impl StatementCatalog {
                 is_scheduled,
                 next_start: None,
                 action,
+                name: None,
             })));
         }
         Ok(commands)

@@ -64,6 +64,8 @@ pub(super) async fn add(mut call: Call) -> Answer {
         is_scheduled: true,
         history: JobHistory { next_start: Some(TimeUs(call.environment.statement_us)), ..JobHistory::default() },
         action: Some(Action { owner: call.catalog.actor.role, check: None }),
+        name: None,
+        is_further: false,
     };
     call.catalog.change(Command::CreateJob(Box::new(job))).await?;
     Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule;
+use meridian_planner_logical::functions::convert::constant;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
 use meridian_proto::job::{Action, Job, Schedule, no_time};
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 use super::actions::{NewAction, check_of};
 use super::backup_policy::{is_backup_policy, retention};
-use super::policies::{Policy, Task, check_interval, create, full_config};
+use super::policies::{Policy, Task, application_name, check_interval, create, full_config, new_job};
 use super::{Answer, Call, nothing, record};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
@@ -27,6 +28,9 @@ use crate::virtual_table::Row;
 
 /// Seconds after a failure until `add_job`'s jobs run again.
 const RETRY_S: i64 = 300;
+
+/// Bytes of a job's name, as of any name in PostgreSQL.
+const NAME_BYTES_MAX: usize = 63;
 
 /// Longest wait for the newest catalog.
 const VIEW_WAIT: Duration = Duration::from_secs(15);
@@ -87,6 +91,7 @@ fn altered(job: &Job, alter: &AlterJob) -> Job {
     let mut job = job.clone();
     (job.config, job.schedule, job.is_scheduled) = (alter.config.clone(), alter.schedule.clone(), alter.is_scheduled);
     job.action.clone_from(&alter.action);
+    job.name = alter.name.clone().or(job.name);
     job.history.next_start = alter.next_start.or(job.history.next_start);
     job
 }
@@ -101,6 +106,15 @@ impl Call {
             self.catalog.view = cluster.confirmed_view(Instant::now() + VIEW_WAIT).await?;
         }
         self.catalog.own_job(id, verb)
+    }
+
+    fn job_name(&mut self) -> Result<Option<String>, SqlError> {
+        match self.text()? {
+            Some(name) if name.len() > NAME_BYTES_MAX => {
+                Err(SqlError::new(INVALID_PARAMETER_VALUE, "job name too long"))
+            }
+            name => Ok(name),
+        }
     }
 }
 
@@ -124,6 +138,7 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
     let (initial_start, is_scheduled) = (call.time()?, call.flag()?.unwrap_or(true));
     let check = call.text()?;
     let (is_fixed, time_zone) = (call.flag()?.unwrap_or(true), call.time_zone()?);
+    let name = call.job_name()?;
     check_interval(interval, is_fixed)?;
     let now = TimeUs(call.environment.statement_us);
     let schedule = Schedule {
@@ -136,12 +151,14 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
         retry_period: arrow::datatypes::IntervalMonthDayNano { nanoseconds: RETRY_S * 1_000_000_000, ..no_time() },
     };
     let id = match Policy::of_procedure(&procedure) {
-        None => call.add_action(NewAction { procedure, check, config, schedule, is_scheduled }).await?,
+        None => call.add_action(NewAction { procedure, check, config, schedule, is_scheduled, name }).await?,
         Some(policy) => {
             check_built_in(check.as_deref())?;
             let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
             let task = Task::read(policy, &config, &call.catalog)?;
-            create(&call, policy, &task.table, task.config, schedule, is_scheduled).await?
+            task.check_alone(None, &call.catalog)?;
+            let job = new_job(&call, policy, &task.table, task.config, schedule).await?;
+            create(&call, Job { is_scheduled, name, ..job }).await?
         }
     };
     Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
@@ -163,6 +180,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
     let (mut next_start, if_exists) = (call.any_time()?, call.flag()?.unwrap_or(false));
     let check = call.text()?;
     let (is_fixed, initial_start, time_zone) = (call.flag()?, call.time()?, call.time_zone()?);
+    let (name, more_config) = (call.job_name()?, call.json()?);
     let job = match found {
         Ok(job) => job,
         Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
@@ -170,6 +188,12 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
             return Ok(ScalarValue::Utf8(None));
         }
         Err(error) => return Err(error),
+    };
+    let config = match (config, more_config) {
+        (Some(_), Some(_)) => {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "cannot specify both \"config\" and \"config_merge\""));
+        }
+        (config, more) => more.map(|more| merged_config(&job, &more, &call)).transpose()?.or(config),
     };
     let now = TimeUs(call.environment.statement_us);
     let was = &job.schedule;
@@ -209,14 +233,28 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
             if task.table.id != job.table {
                 return Err(SqlError::unsupported("a job cannot move to another hypertable"));
             }
+            task.check_alone(Some(job.id), &call.catalog)?;
             task.config
         }
     };
     let is_scheduled = is_scheduled.unwrap_or(job.is_scheduled);
-    let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start, action };
+    let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start, action, name };
     let row = job_row(&altered(&job, &alter), &call.catalog);
     call.catalog.change(Command::AlterJob(Box::new(alter))).await?;
     record(&row)
+}
+
+/// The job's configuration with further keys, which replace those that it has.
+fn merged_config(job: &Job, more: &str, call: &Call) -> Result<String, SqlError> {
+    let members = |text: &str| match text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+        Some(members) => Ok(members.to_owned()),
+        None => Err(SqlError::new(INVALID_PARAMETER_VALUE, "config_merge can only merge JSON objects")),
+    };
+    let own = config_value(job, &call.catalog);
+    let mut all = vec![members(own.try_as_str().flatten().unwrap_or("{}"))?, members(more)?];
+    all.retain(|members| !members.is_empty());
+    // A jsonb keeps the last of equal keys, and all digits of its numbers.
+    Ok(constant(&format!("{{{}}}", all.join(", ")), &SqlType::Jsonb, &call.environment.format)?.to_string())
 }
 
 /// Whether the next start is the same by both schedules.
@@ -244,6 +282,7 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
         ScalarValue::Boolean(Some(schedule.is_fixed)),
         time_value(schedule.initial_start),
         ScalarValue::Utf8(schedule.time_zone.clone()),
+        application_name(job).into(),
     ]
 }
 

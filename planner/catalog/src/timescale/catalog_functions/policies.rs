@@ -7,17 +7,19 @@ use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::{CatalogView, Maintenance};
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
 use meridian_planner_syntax::calls::REFRESH_POLICY;
-use meridian_planner_syntax::statements::continuous::Refresh;
-use meridian_proto::catalog::{Chunk, Table};
+use meridian_planner_syntax::routines::literal;
+use meridian_planner_syntax::statements::continuous::{Batches, Refresh};
+use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Chunk, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{JobId, SqlType, TimeRange, TimeUs};
+use meridian_proto::{JobId, SqlType, TableId, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
 
 use super::ages::{Age, configured};
@@ -30,6 +32,14 @@ use crate::statement_catalog::StatementCatalog;
 const CHUNKS_AT_ONCE: usize = 8;
 /// Key of the number of chunks that one run of a compression policy handles.
 const CHUNKS_MAX: &str = "maxchunks_to_compress";
+/// Key that marks the policy which CREATE TABLE has added. That policy gives way to one that is asked for.
+const IS_DEFAULT: &str = "is_default";
+/// Keys of a refresh in batches.
+const BATCH_BUCKETS: &str = "buckets_per_batch";
+const BATCHES_MAX: &str = "max_batches_per_execution";
+const NEWEST_FIRST: &str = "refresh_newest_first";
+/// Buckets of a batch if only the number of batches is given, as in TimescaleDB.
+const BATCH_BUCKETS_DEFAULT: u32 = 10;
 const US_PER_HOUR: i64 = 3_600_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +49,8 @@ pub(crate) enum Policy {
     Refresh,
     /// Has nothing to do, since segments are always sorted.
     Reorder,
+    /// Has nothing to do, since data nodes merge segments by themselves.
+    Compaction,
 }
 
 impl Policy {
@@ -46,7 +58,7 @@ impl Policy {
     pub(super) fn of_procedure(name: &str) -> Option<Self> {
         let name = name.strip_prefix("_timescaledb_functions.").unwrap_or(name);
         let name = name.strip_prefix("_timescaledb_internal.").unwrap_or(name);
-        [Self::Retention, Self::Compression, Self::Refresh, Self::Reorder]
+        [Self::Retention, Self::Compression, Self::Refresh, Self::Reorder, Self::Compaction]
             .into_iter()
             .find(|policy| policy.procedure() == name)
     }
@@ -57,6 +69,7 @@ impl Policy {
             Self::Compression => "policy_compression",
             Self::Refresh => REFRESH_POLICY,
             Self::Reorder => "policy_reorder",
+            Self::Compaction => "policy_compaction",
         }
     }
 
@@ -66,7 +79,13 @@ impl Policy {
             Self::Compression => "compression",
             Self::Refresh => "continuous aggregate",
             Self::Reorder => "reorder",
+            Self::Compaction => "compaction",
         }
+    }
+
+    /// The policies of this kind on a table. Only those that refresh can be several.
+    pub(super) fn jobs_on(self, table: TableId, catalog: &StatementCatalog) -> Vec<Arc<Job>> {
+        catalog.jobs().into_iter().filter(|job| job.table == table && job.procedure == self.procedure()).collect()
     }
 
     /// Parameters and configuration keys of the age of old chunks: by their rows, and by their creation.
@@ -83,7 +102,9 @@ impl Policy {
         let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
         let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).max(1);
         let (interval, runtime_max, retry_period) = match self {
-            Self::Retention => (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5)),
+            Self::Retention | Self::Compaction => {
+                (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5))
+            }
             Self::Reorder if !is_integer(table) => {
                 (IntervalMonthDayNano { nanoseconds: half_us.saturating_mul(1000), ..no_time() }, no_time(), minutes(5))
             }
@@ -157,7 +178,14 @@ pub(super) async fn add_refresh(mut call: Call) -> Answer {
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
     let schedule =
         Schedule { interval, retry_period: interval, initial_start, time_zone, ..Policy::Refresh.schedule(&table) };
-    let config = json!({ "start_offset": start, "end_offset": end });
+    let mut config = json!({ "start_offset": start, "end_offset": end });
+    let further: [(&str, Value); 4] = [
+        ("include_tiered_data", call.flag()?.into()),
+        (BATCH_BUCKETS, call.integer()?.into()),
+        (BATCHES_MAX, call.integer()?.into()),
+        (NEWEST_FIRST, call.flag()?.into()),
+    ];
+    further.into_iter().filter(|(_, value)| !value.is_null()).for_each(|(key, value)| config[key] = value);
     install(&call, Task::try_new(Policy::Refresh, table, &config, &call.catalog)?, schedule, if_not_exists).await
 }
 
@@ -177,17 +205,59 @@ pub(super) async fn add_reorder(mut call: Call) -> Answer {
     install(&call, task, schedule, if_not_exists).await
 }
 
+/// `add_compaction_policy`. Its limits are not kept, since the job has nothing to do.
+pub(super) async fn add_compaction(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
+    let (if_not_exists, interval) = (call.flag()? == Some(true), call.interval()?);
+    let (initial_start, time_zone, (table, _)) = (call.time()?, call.time_zone()?, call.hypertable(&relation)?);
+    let default = Policy::Compaction.schedule(&table);
+    let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
+    let task = Task::try_new(Policy::Compaction, table, &json!({}), &call.catalog)?;
+    let message = "a compaction policy has no effect: data nodes merge segments by themselves";
+    call.environment.tell("NOTICE", message.to_owned(), None);
+    install(&call, task, schedule, if_not_exists).await
+}
+
+/// The query that adds the policy of a table which CREATE TABLE has made a hypertable; `None` without compression.
+/// The policy compresses a chunk one chunk interval after its end.
+pub fn default_policy(table: &Table) -> Result<Option<String>, SqlError> {
+    let Some(hypertable) = table.hypertable().filter(|of| of.compression.is_some()) else { return Ok(None) };
+    let (key, age_us) = match is_integer(table) {
+        // A new table has no function for its current time yet.
+        true => ("compress_created_before", CHUNK_INTERVAL_US_DEFAULT),
+        false => ("compress_after", hypertable.chunk_interval_us),
+    };
+    let days = i32::try_from(age_us / US_PER_DAY).unwrap_or(i32::MAX);
+    let age = ScalarValue::IntervalMonthDayNano(Some(IntervalMonthDayNano::new(0, days, age_us % US_PER_DAY * 1000)));
+    let path = format!("{}.{}", quote_identifier(&table.namespace), quote_identifier(&table.name));
+    let config = json!({ "hypertable_id": path, key: configured(&age, false)?, IS_DEFAULT: true });
+    Ok(Some(format!(
+        "SELECT add_job('policy_compression', '1 day', {}, now() + INTERVAL '1 day', fixed_schedule => false)",
+        literal(&config.to_string())
+    )))
+}
+
+impl StatementCatalog {
+    /// The policy that CREATE TABLE has added, unless it has got another configuration since.
+    pub fn default_policy_of(&self, table: TableId) -> Option<JobId> {
+        let is_default =
+            |job: &Arc<Job>| serde_json::from_str::<Value>(&job.config).is_ok_and(|of| of[IS_DEFAULT] == true);
+        Policy::Compression.jobs_on(table, self).into_iter().find(is_default).map(|job| job.id)
+    }
+}
+
 /// Creates the job of a policy. Returns its id, or -1 if the table keeps the policy that it has.
 async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: bool) -> Answer {
+    let rival = task.rival(None, &call.catalog)?;
     let Task { policy, table, config, .. } = task;
-    let is_same = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
-    let Some(existing) = call.catalog.jobs().into_iter().find(is_same) else {
+    let Some(existing) = rival else {
         let schedule = Schedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
         check_interval(schedule.interval, schedule.is_fixed)?;
-        let id = create(call, policy, &table, config, schedule, true).await?;
+        let id = create(call, new_job(call, policy, &table, config, schedule).await?).await?;
         return Ok(ScalarValue::Int32(i32::try_from(id.0).ok()));
     };
-    let message = format!("{} policy already exists for {}", policy.word(), subject(&table, &call.catalog));
+    let message = taken(policy, &table, &call.catalog);
     if !if_not_exists {
         return Err(
             SqlError::new(DUPLICATE_OBJECT, message).with_hint("Set option \"if_not_exists\" to true to avoid error.")
@@ -201,18 +271,18 @@ async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: boo
     Ok(ScalarValue::Int32(Some(-1)))
 }
 
-/// Creates a job, and returns its id.
-pub(super) async fn create(
-    call: &Call,
-    policy: Policy,
-    table: &Table,
-    config: String,
-    schedule: Schedule,
-    is_scheduled: bool,
-) -> Result<JobId, SqlError> {
-    let job = Job { is_scheduled, ..new_job(call, policy, table, config, schedule).await? };
-    let id = job.id;
-    call.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
+fn taken(policy: Policy, table: &Table, catalog: &StatementCatalog) -> String {
+    let window = if policy == Policy::Refresh { ", and their windows overlap" } else { "" };
+    format!("{} policy already exists for {}{window}", policy.word(), subject(table, catalog))
+}
+
+/// Creates the job of a policy, in place of the table's default policy of that kind. Returns its id.
+pub(super) async fn create(call: &Call, job: Job) -> Result<JobId, SqlError> {
+    let replaced =
+        call.catalog.default_policy_of(job.table).filter(|_| job.procedure == Policy::Compression.procedure());
+    let (id, drop) = (job.id, replaced.map(|id| Command::DropJob { id }));
+    let commands = drop.into_iter().chain([Command::CreateJob(Box::new(job))]);
+    call.catalog.change_all(commands.collect()).await.map(|()| id)
 }
 
 /// A scheduled job that has an id, but is not in the catalog yet.
@@ -236,6 +306,8 @@ pub(super) async fn new_job(
         is_scheduled: true,
         history: JobHistory { next_start: Some(next_start), ..JobHistory::default() },
         action: None,
+        name: None,
+        is_further: policy == Policy::Refresh && !policy.jobs_on(table.id, &call.catalog).is_empty(),
     })
 }
 
@@ -259,27 +331,28 @@ pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
     let answer = |removed: bool| match policy {
-        Policy::Retention | Policy::Refresh | Policy::Reorder => nothing(),
+        Policy::Retention | Policy::Refresh | Policy::Reorder | Policy::Compaction => nothing(),
         Policy::Compression => ScalarValue::Boolean(Some(removed)),
     };
     let Some(relation) = relation else { return Ok(answer(false)) };
     let (table, _) = call.hypertable(&relation)?;
-    let is_it = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
-    let Some(job) = call.catalog.jobs().into_iter().find(is_it) else {
+    let jobs = policy.jobs_on(table.id, &call.catalog);
+    if jobs.is_empty() {
         let message = format!("{} policy not found for {}", policy.word(), subject(&table, &call.catalog));
         if !if_exists {
             return Err(SqlError::new(UNDEFINED_OBJECT, message));
         }
         call.environment.tell("NOTICE", format!("{message}, skipping"), None);
         return Ok(answer(false));
-    };
-    call.catalog.change(Command::DropJob { id: job.id }).await?;
+    }
+    call.catalog.change_all(jobs.iter().map(|job| Command::DropJob { id: job.id }).collect()).await?;
     Ok(answer(true))
 }
 
 /// The configuration of a job with the id of its hypertable, as clients see it.
 pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
     let mut config: Map<String, Value> = serde_json::from_str(&job.config).unwrap_or_default();
+    config.remove(IS_DEFAULT);
     if let Some(hypertable) = table.and_then(Table::hypertable) {
         config.insert(id_key(&job.procedure).to_owned(), hypertable.id.into());
     }
@@ -305,10 +378,11 @@ pub(super) fn application_name(job: &Job) -> String {
         Some(Policy::Compression) => "Compression Policy",
         Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
         Some(Policy::Reorder) => "Reorder Policy",
+        Some(Policy::Compaction) => "Compaction Policy",
         None if is_backup_policy(job) => "Backup Policy",
         None => "User-Defined Action",
     };
-    format!("{title} [{}]", job.id)
+    format!("{} [{}]", job.name.as_deref().unwrap_or(title), job.id)
 }
 
 /// What a policy does, read from its configuration.
@@ -331,6 +405,7 @@ enum Work {
     Window {
         start: Option<Age>,
         end: Option<Age>,
+        batches: Option<Batches>,
     },
     Nothing,
 }
@@ -368,12 +443,34 @@ impl Task {
             }
             Policy::Retention | Policy::Compression => Work::of_chunks(policy, &table, config, catalog)?,
             Policy::Refresh => Work::of_window(&table, config, catalog)?,
-            Policy::Reorder => Work::Nothing,
+            Policy::Reorder | Policy::Compaction => Work::Nothing,
         };
         // Stored configurations are compared as texts.
         let mut config = config.clone();
         config.sort_all_objects();
         Ok(Self { policy, table, work, config: config.to_string() })
+    }
+
+    /// The policy beside which this one cannot stand, other than the job `own`.
+    fn rival(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<Option<Arc<Job>>, SqlError> {
+        let yielding = [own, catalog.default_policy_of(self.table.id)];
+        for job in
+            self.policy.jobs_on(self.table.id, catalog).into_iter().filter(|job| !yielding.contains(&Some(job.id)))
+        {
+            let Some((oldest, newest)) = self.work.ages() else { return Ok(Some(job)) };
+            let other = Work::of_window(&self.table, &serde_json::from_str(&job.config).unwrap_or_default(), catalog)?;
+            if other.ages().is_some_and(|(start, end)| newest < start && end < oldest) {
+                return Ok(Some(job));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn check_alone(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        match self.rival(own, catalog)? {
+            Some(_) => Err(SqlError::new(DUPLICATE_OBJECT, taken(self.policy, &self.table, catalog))),
+            None => Ok(()),
+        }
     }
 
     pub(super) async fn run(&self, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Result<(), SqlError> {
@@ -426,8 +523,38 @@ impl Work {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "policy refresh window too small")
                 .with_detail("The offsets must be two buckets apart."));
         }
-        Ok(Self::Window { start, end })
+        Ok(Self::Window { start, end, batches: batches_in(config)? })
     }
+
+    /// The ages of a window's start and end.
+    fn ages(&self) -> Option<(i64, i64)> {
+        let Self::Window { start, end, .. } = self else { return None };
+        Some((start.as_ref().map_or(i64::MAX, Age::length), end.as_ref().map_or(i64::MIN, Age::length)))
+    }
+}
+
+/// The batches that the argument `options` of a refresh asks for.
+pub fn batches_of(options: &ScalarValue) -> Result<Option<Batches>, SqlError> {
+    match serde_json::from_str(&options.to_string()) {
+        _ if options.is_null() => Ok(None),
+        Ok(options @ Value::Object(_)) => batches_in(&options),
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, "options must be a JSON object")),
+    }
+}
+
+/// `None` for a refresh in one transaction. A zero means no limit.
+fn batches_in(config: &Value) -> Result<Option<Batches>, SqlError> {
+    let misfit = |key: &str, wanted: &str| SqlError::new(INVALID_PARAMETER_VALUE, format!("{key} must be {wanted}"));
+    let given = |key: &str| config.get(key).filter(|value| !value.is_null());
+    let count = |key: &str| {
+        let read = |value: &Value| value.as_u64().and_then(|count| u32::try_from(count).ok());
+        given(key).map(|value| read(value).ok_or_else(|| misfit(key, "zero or a positive integer"))).transpose()
+    };
+    let is_newest_first = given(NEWEST_FIRST).map_or(Some(true), Value::as_bool);
+    let is_newest_first = is_newest_first.ok_or_else(|| misfit(NEWEST_FIRST, "a boolean"))?;
+    let count_max = count(BATCHES_MAX)?.filter(|max| *max > 0);
+    let buckets = count(BATCH_BUCKETS)?.or(count_max.map(|_| BATCH_BUCKETS_DEFAULT)).filter(|buckets| *buckets > 0);
+    Ok(buckets.map(|buckets| Batches { buckets, count_max: count_max.unwrap_or(u32::MAX), is_newest_first }))
 }
 
 fn missing(key: &str) -> SqlError {
@@ -451,17 +578,18 @@ pub fn refresh_of_job(
     values: Vec<ScalarValue>,
     catalog: StatementCatalog,
     environment: Arc<Environment>,
-) -> Result<Refresh, SqlError> {
+) -> Result<(Refresh, Option<Batches>), SqlError> {
     let mut call = Call { name: REFRESH_POLICY, catalog, environment, values: values.into_iter() };
     let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
-    let Task { table, work: Work::Window { start, end }, .. } = Task::read(Policy::Refresh, &config, &call.catalog)?
+    let Task { table, work: Work::Window { start, end, batches }, .. } =
+        Task::read(Policy::Refresh, &config, &call.catalog)?
     else {
         return Err(missing("start_offset"));
     };
     let time = |age: Option<Age>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
     let asked = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
     let aggregate = call.catalog.owned_aggregate(&table.id.to_string())?;
-    Ok(Refresh { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false })
+    Ok((Refresh { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false }, batches))
 }
 
 /// `CALL policy_retention(job_id, config)`

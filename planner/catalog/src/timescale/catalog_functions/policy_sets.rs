@@ -71,12 +71,16 @@ pub(super) async fn alter(call: Call) -> Answer {
             set.skip(UNDEFINED_OBJECT, policy, "not found")?;
             continue;
         };
+        if set.jobs(policy).len() > 1 {
+            return Err(SqlError::unsupported(format!("\"{}\" has several refresh policies", set.name))
+                .with_hint("Change one of them with alter_job."));
+        }
         let mut config = config_of(&job);
         config.retain(|key, _| !key.ends_with("_created_before"));
         config.extend(given.into_iter().filter(|(_, age)| !age.is_null()));
         let config = set.checked(policy, config)?;
         let Job { id, schedule, is_scheduled, .. } = Job::clone(&job);
-        let alter = AlterJob { id, config, schedule, is_scheduled, next_start: None, action: None };
+        let alter = AlterJob { id, config, schedule, is_scheduled, next_start: None, action: None, name: None };
         set.commands.push(Command::AlterJob(Box::new(alter)));
     }
     set.check_overlaps()?;
@@ -89,8 +93,9 @@ pub(super) async fn remove(call: Call) -> Answer {
     for name in names(&mut set.call) {
         let unknown = || SqlError::new(INVALID_PARAMETER_VALUE, format!("unknown policy \"{name}\""));
         let policy = Policy::of_procedure(&name).ok_or_else(unknown)?;
-        match set.job(policy).map(|job| Command::DropJob { id: job.id }) {
-            Some(command) if !set.commands.contains(&command) => set.commands.push(command),
+        let drops: Vec<_> = set.jobs(policy).iter().map(|job| Command::DropJob { id: job.id }).collect();
+        match drops.first() {
+            Some(command) if !set.commands.contains(command) => set.commands.extend(drops),
             _ => set.skip(UNDEFINED_OBJECT, policy, "not found")?,
         }
     }
@@ -131,7 +136,7 @@ pub(super) async fn show(mut call: Call) -> Answer {
                 json!({ "compress_interval": interval, "compress_after": config["compress_after"] })
             }
             Some(Policy::Retention) => json!({ "retention_interval": interval, "drop_after": config["drop_after"] }),
-            Some(Policy::Reorder) | None => continue,
+            Some(Policy::Reorder | Policy::Compaction) | None => continue,
         };
         row["policy_name"] = job.procedure.as_str().into();
         rows.push(constant(&row.to_string(), &SqlType::Jsonb, &call.environment.format)?.to_string());
@@ -165,7 +170,11 @@ impl PolicySet {
     }
 
     fn job(&self, policy: Policy) -> Option<Arc<Job>> {
-        jobs_of(&self.call, &self.materialization).into_iter().find(|job| job.procedure == policy.procedure())
+        self.jobs(policy).into_iter().next()
+    }
+
+    fn jobs(&self, policy: Policy) -> Vec<Arc<Job>> {
+        policy.jobs_on(self.materialization.id, &self.call.catalog)
     }
 
     /// Checks a configuration and notes its ages. Returns it as it is stored.
@@ -203,10 +212,7 @@ impl PolicySet {
     /// Applies the commands. Returns whether there were any, and none was skipped.
     async fn finish(self) -> Answer {
         let is_done = !self.commands.is_empty() && !self.has_skipped;
-        match &self.call.catalog.deferred {
-            Some(deferred) => self.commands.into_iter().for_each(|command| deferred.push(command)),
-            None => drop(self.call.catalog.change_now(Command::Batch(self.commands)).await?),
-        }
+        self.call.catalog.change_all(self.commands).await?;
         Ok(is_done.into())
     }
 }

@@ -2,8 +2,8 @@
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_syntax::name::Name;
-use meridian_proto::SqlType;
-use meridian_proto::job::{Job, Lease};
+use meridian_proto::job::{Job, JobError, Lease};
+use meridian_proto::{SqlType, TimeUs};
 
 use super::actions::{check_of, procedure_of};
 use super::jobs::{config_value, time_value};
@@ -62,6 +62,20 @@ const JOB_ERRORS: Columns = &[
     ("err_message", SqlType::Text),
 ];
 
+const JOB_HISTORY: Columns = &[
+    ("id", SqlType::Int8),
+    ("job_id", SqlType::Int4),
+    ("succeeded", SqlType::Bool),
+    ("proc_schema", SqlType::Text),
+    ("proc_name", SqlType::Text),
+    ("pid", SqlType::Int4),
+    ("start_time", SqlType::Timestamptz),
+    ("finish_time", SqlType::Timestamptz),
+    ("config", SqlType::Jsonb),
+    ("sqlerrcode", SqlType::Text),
+    ("err_message", SqlType::Text),
+];
+
 /// Columns of a view, and the function that computes its rows.
 pub(crate) type JobView = (Columns, fn(&StatementCatalog) -> Vec<Row>);
 
@@ -73,12 +87,17 @@ pub(crate) fn job_stats() -> JobView {
     (JOB_STATS, |catalog| catalog.jobs().iter().map(|job| stats_row(job, catalog)).collect())
 }
 
-/// Errors of the jobs whose owner the statement's role belongs to.
 pub(crate) fn job_errors() -> JobView {
-    (JOB_ERRORS, |catalog| {
-        let own = |job: &&std::sync::Arc<Job>| catalog.actor.is_member(catalog.owner_of_job(job).0);
-        catalog.jobs().iter().filter(own).flat_map(|job| error_rows(job)).collect()
-    })
+    (JOB_ERRORS, |catalog| own_jobs(catalog).flat_map(|job| error_rows(&job)).collect())
+}
+
+pub(crate) fn job_history() -> JobView {
+    (JOB_HISTORY, |catalog| own_jobs(catalog).flat_map(|job| history_rows(&job, catalog)).collect())
+}
+
+/// The jobs whose owner the statement's role belongs to.
+fn own_jobs(catalog: &StatementCatalog) -> impl Iterator<Item = std::sync::Arc<Job>> {
+    catalog.jobs().into_iter().filter(|job| catalog.actor.is_member(catalog.owner_of_job(job).0))
 }
 
 /// Columns of `timescaledb_experimental.policies`.
@@ -186,7 +205,7 @@ fn stats_row(job: &Job, catalog: &StatementCatalog) -> Row {
 }
 
 fn error_rows(job: &Job) -> Vec<Row> {
-    let row = |error: &meridian_proto::job::JobError| {
+    let row = |error: &JobError| {
         vec![
             id(job),
             ScalarValue::Utf8(procedure_of(job).schema),
@@ -200,4 +219,30 @@ fn error_rows(job: &Job) -> Vec<Row> {
         ]
     };
     job.history.errors.iter().map(row).collect()
+}
+
+/// The runs that the catalog keeps: the last failed ones, and the last one if it has succeeded.
+fn history_rows(job: &Job, catalog: &StatementCatalog) -> Vec<Row> {
+    /// A run's id is the millisecond of its start, followed by this many values for the job's id.
+    const JOB_IDS: i64 = 1_000_000;
+    let row = |start: TimeUs, finish: TimeUs, error: Option<&JobError>| {
+        vec![
+            (start.0 / 1000).saturating_mul(JOB_IDS).saturating_add(i64::from(job.id.0) % JOB_IDS).into(),
+            id(job),
+            error.is_none().into(),
+            ScalarValue::Utf8(procedure_of(job).schema),
+            text(procedure_of(job).name),
+            ScalarValue::Int32(None),
+            time_value(Some(start)),
+            time_value(Some(finish)),
+            config_value(job, catalog),
+            ScalarValue::Utf8(error.and_then(|error| error.sqlstate.clone())),
+            ScalarValue::Utf8(error.map(|error| error.message.clone())),
+        ]
+    };
+    let history = &job.history;
+    let success =
+        history.last_start.zip(history.last_finish).filter(|_| history.has_succeeded && history.lease.is_none());
+    let failures = history.errors.iter().map(|error| row(error.start, error.finish, Some(error)));
+    failures.chain(success.map(|(start, finish)| row(start, finish, None))).collect()
 }

@@ -119,7 +119,7 @@ fn is_plain_index(action: &TableAction) -> bool {
 
 /// Without options of its own, an aggregate is segmented by the keys of its groups and ordered by its bucket.
 fn by_groups(options: CompressionOptions, aggregate: &Aggregate) -> Result<CompressionOptions, SqlError> {
-    if !options.compress || options.segment_by.is_some() || options.order_by.is_some() {
+    if options.compress != Some(true) || options.segment_by.is_some() || options.order_by.is_some() {
         return Ok(options);
     }
     let (table, query) = (&aggregate.materialization, parse_query_text(&aggregate.query)?);

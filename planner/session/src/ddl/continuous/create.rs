@@ -49,6 +49,7 @@ struct Design {
     /// Positions and cells of the source's space keys. Empty unless the aggregate has all of them.
     space: Vec<(usize, u32)>,
     source: Arc<Table>,
+    chunk_interval: Option<ChunkInterval>,
 }
 
 impl Session {
@@ -133,7 +134,7 @@ impl Design {
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
         qualify_calls(catalog, &mut query);
-        Ok(Self { query, columns, shown_count, bucket, bucketing, space, source })
+        Ok(Self { query, columns, shown_count, bucket, bucketing, space, source, chunk_interval: new.chunk_interval })
     }
 
     /// Takes a restored table as the materialization, with the names of its columns.
@@ -161,6 +162,7 @@ impl Design {
             _ => i64::MAX,
         };
         let raw_interval = catalog.raw_table(&self.source).hypertable().map_or(1, |raw| raw.chunk_interval_us);
+        let interval_default = ChunkInterval::Integer(raw_interval.saturating_mul(INTERVAL_FACTOR).min(interval_max));
         HypertableCall {
             function: "create_hypertable",
             as_table: false,
@@ -168,7 +170,7 @@ impl Design {
             table,
             time_column: bucket.name.clone(),
             space: self.space.iter().map(|(at, cells)| (self.columns[*at].name.clone(), Some(*cells))).collect(),
-            interval: Some(ChunkInterval::Integer(raw_interval.saturating_mul(INTERVAL_FACTOR).min(interval_max))),
+            interval: Some(self.chunk_interval.unwrap_or(interval_default)),
             replication_factor: Some(self.source.replication_factor.into()),
             data_nodes: catalog.chosen_nodes(&self.source),
             if_not_exists: false,

@@ -11,10 +11,9 @@ use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::continuous::{Aggregate, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_catalog::timescale::catalog_functions::refresh_of_job;
-use meridian_planner_catalog::timescale::catalog_functions::time_bound;
+use meridian_planner_catalog::timescale::catalog_functions::{batches_of, refresh_of_job, time_bound};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
-use meridian_planner_syntax::statements::continuous::Refresh;
+use meridian_planner_syntax::statements::continuous::{Batches, Refresh};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::{Progress, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
@@ -34,7 +33,7 @@ impl Session {
         call: &ast::Query,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Option<Refresh>, SqlError> {
+    ) -> Result<Option<(Refresh, Option<Batches>)>, SqlError> {
         let Some((name, arguments)) = called_procedure(call, &[REFRESH, REFRESH_POLICY]) else {
             return Ok(None);
         };
@@ -46,7 +45,9 @@ impl Session {
         let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
         let (values, catalog) = (values.collect::<Result<Vec<_>, _>>()?, self.catalog_now(cancel).await?);
         let refresh = match values.as_slice() {
-            [view, start, end, force] if name == REFRESH => self.asked_refresh(view, [start, end], force, &catalog)?,
+            [view, start, end, force, options] if name == REFRESH => {
+                (self.asked_refresh(view, [start, end], force, &catalog)?, batches_of(options)?)
+            }
             _ => refresh_of_job(values, catalog, self.environment())?,
         };
         self.check_outside_block("refresh_continuous_aggregate()").map(|()| Some(refresh))
@@ -86,13 +87,8 @@ impl Session {
         let aggregate = find(&catalog, refresh.view)?;
         self.check_unclaimed(&snapshot.view)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
-        // The computed rows of a real-time source change without a write to its materialization.
-        let live = catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range());
-        let changed = cancellable(cancel, self.changed_times(&aggregate, &catalog, snapshot.ts)).await?;
-        let before = &aggregate.continuous.progress;
-        let stale: TimeSet =
-            before.stale.with(changed.ranges().chain(live)).ranges().map(|times| grid.around(times)).collect();
-        let stale = stale.with(refresh.is_forced.then_some(refresh.window));
+        let (before, live) = (&aggregate.continuous.progress, live_times(&aggregate, &catalog));
+        let stale = self.stale_buckets(refresh, &aggregate, &catalog, snapshot.ts, cancel).await?;
         let due = stale.within(refresh.window);
         if due.is_empty() {
             let message = format!("continuous aggregate \"{}\" is already up-to-date", aggregate.object.name);
@@ -119,6 +115,21 @@ impl Session {
         let read_chunks =
             catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
         self.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
+    }
+
+    /// The buckets that may differ from their source at the snapshot, also outside of the window.
+    pub(super) async fn stale_buckets(
+        &self,
+        refresh: Refresh,
+        aggregate: &Aggregate,
+        catalog: &StatementCatalog,
+        snapshot: Ts,
+        cancel: &CancellationToken,
+    ) -> Result<TimeSet, SqlError> {
+        let (changed, grid) =
+            (cancellable(cancel, self.changed_times(aggregate, catalog, snapshot)).await?, aggregate.grid()?);
+        let times = aggregate.continuous.progress.stale.with(changed.ranges().chain(live_times(aggregate, catalog)));
+        Ok(times.ranges().map(|times| grid.around(times)).chain(refresh.is_forced.then_some(refresh.window)).collect())
     }
 
     /// Locks the aggregate's oldest chunk. This only saves work: the catalog refuses the second of two refreshes.
@@ -165,14 +176,19 @@ impl Session {
     }
 }
 
-fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, Refusal> {
+/// The times of a real-time source's computed rows, which change without a write to its materialization.
+fn live_times(aggregate: &Aggregate, catalog: &StatementCatalog) -> Option<TimeRange> {
+    catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range())
+}
+
+pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, Refusal> {
     catalog
         .aggregate_by_oid(view)
         .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
 }
 
 /// The range with two stored values of a time column. It is not empty, even for `infinity`.
-fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
+pub(super) fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
     let us = |value: i64| match time {
         SqlType::Date => date_time(value.clamp(i32::MIN.into(), i32::MAX.into()) as i32).0,
         _ => value,
