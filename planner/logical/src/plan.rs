@@ -33,7 +33,7 @@ use crate::rules::decorrelate::Decorrelate;
 use crate::rules::effects::{blocking, obey_conditions};
 use crate::rules::guards::{guard, guard_plan};
 use crate::rules::lateral_sets::LateralSets;
-use crate::rules::long_lists::halve_long_lists;
+use crate::rules::long_lists::{halve_long_lists, without_long_lists};
 use crate::rules::null_keys::with_null_keys;
 use crate::rules::subqueries::SingleRows;
 
@@ -192,7 +192,8 @@ impl<'a> Planning<'a> {
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
-        let plan = interruptible(|| Ok(self.base.optimizer().optimize(planned.plan, self.base, |_, _| {})?))?;
+        let optimize = |plan| self.base.optimizer().optimize(plan, self.base, |_, _| {});
+        let plan = interruptible(|| Ok(without_long_lists(planned.plan, optimize)?))?;
         check_casts(&plan)?;
         let plan = halve_long_lists(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)?;
         Ok(if planned.has_awaited_calls { obey_conditions(plan)? } else { plan })

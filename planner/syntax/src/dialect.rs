@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, 
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::Token;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_proto::packed::Packed;
 
@@ -70,6 +70,35 @@ impl Postgres {
     }
 }
 
+/// Reads `IN` with plain numbers and texts, of which programs send thousands. sqlparser tries many forms for each.
+fn list_of_constants(parser: &mut Parser, left: &Expr) -> Option<Expr> {
+    let (start, token) = (parser.index(), |at: usize| &parser.token_at(at).token);
+    let negated = keyword(parser.token_at(start)) == Keyword::NOT;
+    let open = start + usize::from(negated) + 1;
+    if keyword(parser.token_at(open - 1)) != Keyword::IN || *token(open) != Token::LParen {
+        return None;
+    }
+    let (mut list, mut at) = (Vec::new(), open);
+    while at == open || *token(at) == Token::Comma {
+        let value = match token(at + 1) {
+            Token::Number(digits, is_long) => Value::Number(digits.parse().ok()?, *is_long),
+            Token::SingleQuotedString(text) => Value::SingleQuotedString(text.clone()),
+            _ => return None,
+        };
+        list.push(Expr::Value(value.with_span(parser.token_at(at + 1).span)));
+        at += 2;
+    }
+    if *token(at) != Token::RParen {
+        return None;
+    }
+    (start..=at).for_each(|_| parser.advance_token());
+    Some(Expr::InList { expr: Box::new(left.clone()), list, negated })
+}
+
+fn keyword(token: &TokenWithSpan) -> Keyword {
+    if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
+}
+
 struct Between {
     is_negated: bool,
     is_symmetric: bool,
@@ -122,6 +151,9 @@ impl Dialect for Postgres {
 
     /// Parses the operators that sqlparser lacks, and IS DISTINCT FROM, whose right side ends before AND and OR.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if let Some(list) = list_of_constants(parser, left) {
+            return Some(Ok(list));
+        }
         if is_isnull(parser) {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(left.clone()))));

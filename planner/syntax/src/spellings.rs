@@ -144,7 +144,7 @@ pub fn is_only(factor: &TableFactor) -> bool {
 
 /// Turns each `(record).*` of a SELECT list into a wildcard. `written` are the tokens before [`respelled`].
 pub(crate) fn restore_wildcards(statement: &mut Statement, written: &[TokenWithSpan]) {
-    if written.windows(3).any(selects_all_fields) {
+    if (0..written.len()).any(|at| star_of_fields(&written[at..]).is_some()) {
         let _ = statement.walk_mut(&mut Wildcards);
     }
 }

@@ -99,3 +99,24 @@ async fn what_is_another_thing_each_time_is_asked_once() {
     }
     node.assert_no_panic();
 }
+
+#[tokio::test]
+async fn long_lists_have_their_rows_wherever_the_optimizer_moves_them() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE l AS SELECT nullif(n, 9) AS k, n::text AS s FROM generate_series(1, 10) n").await;
+    let even = (1..1200).map(|n| (2 * n).to_string()).collect::<Vec<_>>().join(",");
+    let thirds = (1..1200).map(|n| format!("'{}'", 3 * n)).collect::<Vec<_>>().join(",");
+    for (rows, expected) in [
+        (format!("l WHERE k IN ({even}) AND s NOT IN ({thirds})"), "4"),
+        (format!("l WHERE k NOT IN ({even})"), "4"),
+        (format!("l WHERE k NOT IN ({even}, NULL)"), "0"),
+        (format!("l a LEFT JOIN l b ON a.k = b.k + 1 WHERE b.k IN ({even})"), "3"),
+        (format!("(SELECT 4 AS k UNION ALL SELECT 5 UNION ALL SELECT k FROM l) u WHERE k IN ({even})"), "6"),
+        (format!("l a WHERE EXISTS (SELECT FROM l b WHERE b.k = a.k AND b.s IN ({thirds}))"), "2"),
+    ] {
+        assert_eq!(sql.one(&format!("SELECT count(*) FROM {rows}")).await, expected, "{rows:.60}");
+    }
+    let plan = sql.rows(&format!("EXPLAIN DELETE FROM l WHERE k IN ({even})")).await.join("\n");
+    assert!(plan.contains("Changed On: data nodes") && plan.contains("(k >= 2) AND (k <= 2398)"), "{plan}");
+}

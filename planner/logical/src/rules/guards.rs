@@ -26,6 +26,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, Projection, lit};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
+use super::long_lists::IsListed;
 use crate::functions::is_total;
 use crate::functions::spread::{is_spread, spread};
 
@@ -206,7 +207,7 @@ fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
             let to = cast.field.data_type();
             !cast.expr.get_type(schema).is_ok_and(|from| fits_always(&from, to))
         }
-        Expr::ScalarFunction(function) => !is_total(&function.func),
+        Expr::ScalarFunction(function) => !is_total(&function.func) && !function.func.inner().is::<IsListed>(),
         Expr::ScalarSubquery(_) | Expr::InSubquery(_) | Expr::Exists(_) | Expr::SetComparison(_) => true,
         _ => false,
     }

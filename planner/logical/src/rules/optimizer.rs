@@ -23,6 +23,7 @@ use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::computes_earlier;
+use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
@@ -49,6 +50,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     let selection = JoinSelection::new();
     let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
     rules[place] = joins;
+    rules.push(Arc::new(ShowLists));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
 }
 

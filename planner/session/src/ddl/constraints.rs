@@ -24,6 +24,7 @@ use meridian_proto::{ColumnId, TableId};
 
 /// Maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;
+pub(crate) const MIXED_NULLS: &str = "MATCH FULL does not allow mixing of null and nonnull key values.";
 
 /// Adds constraints to a table whose columns are complete.
 pub(crate) fn add_constraints(

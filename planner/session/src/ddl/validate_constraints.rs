@@ -9,6 +9,7 @@ use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
+use super::constraints::MIXED_NULLS;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
@@ -61,11 +62,16 @@ impl Session {
                     .map(|(own, of)| format!("a.{own} = b.{of}"));
                 let partner =
                     format!("SELECT 1 FROM {} b WHERE {}", path(&other), pairs.collect::<Vec<_>>().join(" AND "));
-                // A row with some NULLs has no partner.
-                let checked = if foreign.is_full { format!("num_nonnulls({list}) > 0") } else { present.clone() };
-                let query = format!("SELECT {list} FROM {rows} a WHERE ({checked}) AND NOT EXISTS ({partner})");
+                let query = format!("SELECT {list} FROM {rows} a WHERE {present} AND NOT EXISTS ({partner})");
                 let message =
                     format!("insert or update on table \"{}\" violates foreign key constraint \"{name}\"", table.name);
+                if foreign.is_full {
+                    let mixed = format!("SELECT 1 FROM {rows} WHERE num_nonnulls({list}) > 0 AND NOT ({present})");
+                    if self.counterexample(table, &mixed, cancel).await?.is_some() {
+                        let error = SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(MIXED_NULLS);
+                        return Err(error.about(table, Some(name)));
+                    }
+                }
                 let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);
                 self.counterexample(table, &query, cancel)
                     .await?

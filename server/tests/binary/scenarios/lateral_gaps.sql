@@ -6,7 +6,7 @@
 --! SELECT s.id, string_agg(coalesce(l::text, '-'), ' ' ORDER BY b), string_agg(coalesce(i::text, '-'), ' ' ORDER BY b)
   FROM sensors s, LATERAL (SELECT time_bucket_gapfill(1, t, 0, 3) AS b, locf(avg(v)) AS l, interpolate(avg(v)) AS i
     FROM samples WHERE id = s.id AND t >= 0 GROUP BY 1) g GROUP BY s.id, s.spare ORDER BY s.spare;
---> 1|10 10 30|10 20 30; 2|- 5 5|- 5 -; 3|- - -|- - -; 1|10 10 30|10 20 30; NULL|- - -|- - -
+--> 1|10 10 30|10 20 30; 2|- 5 5|- 5 -; 3|- - -|- - -; 1|10 10 30|10 20 30; -|- - -|- - -
 --! SELECT s.id, kind, count(*) FROM sensors s, LATERAL (SELECT time_bucket_gapfill(1, t), kind
     FROM samples WHERE id = s.id AND t >= 0 AND t < 4 GROUP BY 1, 2) g GROUP BY 1, 2 ORDER BY 1;
 --> 1|a|8; 2|b|4

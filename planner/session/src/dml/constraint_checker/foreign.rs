@@ -23,7 +23,7 @@ use super::conversion::{assigned_values, equal_values};
 use super::deferral::Dangling;
 use super::unique::key_text;
 use super::{ConstraintChecker, Hashes, Now};
-use crate::ddl::constraints::referring;
+use crate::ddl::constraints::{MIXED_NULLS, referring};
 use crate::dml::rows::RowMaker;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
@@ -136,8 +136,7 @@ impl Reference {
         }
         let (table, name) = (&referring.name, &self.name);
         let message = format!("insert or update on table \"{table}\" violates foreign key constraint \"{name}\"");
-        let detail = "MATCH FULL does not allow mixing of null and nonnull key values.";
-        Err(SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail).about(referring, Some(name)))
+        Err(SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(MIXED_NULLS).about(referring, Some(name)))
     }
 
     /// The error for the first of these keys.
