@@ -18,8 +18,9 @@ use crate::store::{Store, failure};
 
 /// Bytes of one request. S3 takes 10,000 parts of at least 5 MiB, which makes 80 GiB an object.
 const PART_BYTES: usize = 8 << 20;
-/// The same on a shared disk, where a large part would make the shard read the next one in a burst.
-const SHARED_PART_BYTES: usize = 1 << 20;
+/// The same for a read in a folder, and for a write on a shared disk. Requests are cheap there, and small parts reuse
+/// memory that the processor has cached.
+const FILE_PART_BYTES: usize = 1 << 20;
 const NAME_BYTES: usize = 16;
 
 /// An object that is being written. It does not exist before [`Upload::finish`].
@@ -105,7 +106,7 @@ impl Inventory {
 
 impl Upload {
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), Refusal> {
-        let part_bytes = if self.store.shared_disk.is_some() { SHARED_PART_BYTES } else { PART_BYTES };
+        let part_bytes = if self.store.shared_disk.is_some() { FILE_PART_BYTES } else { PART_BYTES };
         while !bytes.is_empty() {
             // Some servers demand parts of equal size.
             if self.waiting_bytes == part_bytes {
@@ -164,7 +165,8 @@ impl Drop for Upload {
 
 impl Download {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
-        let end = self.object.bytes.min(self.position + PART_BYTES as u64);
+        let part_bytes = if self.store.folder.is_some() { FILE_PART_BYTES } else { PART_BYTES };
+        let end = self.object.bytes.min(self.position + part_bytes as u64);
         if self.position == end {
             return Ok(None);
         }

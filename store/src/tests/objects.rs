@@ -61,7 +61,10 @@ async fn the_last_part_of_a_damaged_object_never_comes() {
     damaged[5] ^= 1;
     std::fs::write(file_of(&folder, &object), damaged).unwrap();
     let mut download = store.download(CLUSTER, &object);
-    assert_eq!(download.next().await.unwrap().map(|part| part.len()), Some(PART));
+    let mut read = 0;
+    while read < PART {
+        read += download.next().await.unwrap().unwrap().len();
+    }
     assert_eq!(download.next().await.unwrap_err().sqlstate(), DATA_CORRUPTED);
 }
 
