@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use meridian_client::cluster::sequence_reached;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
+use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::{ClusterId, Refusal, TableId, TimeUs, Ts, wire};
@@ -143,6 +145,22 @@ impl Source {
             return Err(self.out_of_reach(time, "rows that were deleted since were purged before the next backup"));
         }
         Ok(mark)
+    }
+
+    /// The object for a restore at a mark. A sequence that was set back since would repeat the ids of those rows.
+    pub fn object_at(&self, mark: TimeMark, mut object: Object) -> Object {
+        let ObjectKind::Sequence(sequence) = &mut object.kind else { return object };
+        let name = sequence_reached(object.oid);
+        let reached = self.catalog.iter().find_map(|of| match of {
+            CatalogObject::Setting(setting) if setting.name == name => Some(setting.value.parse::<i64>().ok()),
+            _ => None,
+        });
+        if let Some(reached) = reached.filter(|_| mark != self.backup.cut()) {
+            let further = if sequence.increment > 0 { i64::max } else { i64::min };
+            let next = sequence.next.zip(reached).map(|(next, reached)| further(next, reached));
+            sequence.next = next.filter(|next| (sequence.min..=sequence.max).contains(next));
+        }
+        object
     }
 
     pub fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {

@@ -79,5 +79,6 @@ impl Lease {
 }
 
 fn lost() -> Refusal {
-    Refusal::Unavailable("this access node was taken for dead, which ended its backup or restore".to_owned())
+    let causes = "this access node was taken for dead, or a data node has lost its disk";
+    Refusal::Unavailable(format!("the backup or restore was ended: {causes}"))
 }

@@ -41,6 +41,13 @@ impl Runner {
                     let copies = copies.filter(|_| table.hypertable().is_some()).unwrap_or(table.replication_factor);
                     plan.tables.insert(table.id, Table { replication_factor: copies, ..table });
                 }
+                CatalogObject::Object(object) => {
+                    plan.objects.push(adapt(
+                        CatalogObject::Object(source.object_at(mark, object)),
+                        None,
+                        earlier.as_ref(),
+                    ));
+                }
                 object => plan.objects.push(adapt(object, own.as_ref(), earlier.as_ref())),
             }
         }

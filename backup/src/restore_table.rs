@@ -11,6 +11,7 @@ use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
+use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, TransferKind};
 use meridian_proto::{Refusal, RoleId, TableId};
 
@@ -99,7 +100,7 @@ impl Runner {
             return Err(Refusal::Protocol("the catalog gave no OIDs".to_owned()));
         };
         adoption.renumber(old_oids.into_iter().zip(first..).collect());
-        let mut objects = adoption.adopt_sequences();
+        let mut objects = adoption.adopt_sequences(mark);
         objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, asked.caller)));
         let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
         Ok(Plan { kind: TransferKind::TableRestore, mark, floors: Floors::default(), tables, objects, notices })
@@ -188,11 +189,12 @@ impl<'a> Adoption<'a> {
         self.oids = oids;
     }
 
-    fn adopt_sequences(&mut self) -> Vec<CatalogObject> {
+    fn adopt_sequences(&mut self, mark: TimeMark) -> Vec<CatalogObject> {
         let mut adopted = Vec::new();
         for old in self.sequences() {
             let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
-            let mut object = Object { oid: self.oids[&old.oid], namespace, name, kind: old.kind.clone() };
+            let mut object =
+                Object { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
             let next_value = format!("nextval('{}')", path_of(&object).replace('\'', "''"));
             if let ObjectKind::Sequence(sequence) = &mut object.kind
                 && let Some((table, id)) = &mut sequence.owner

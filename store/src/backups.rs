@@ -73,7 +73,7 @@ impl Backup {
     #[must_use]
     pub fn is_called(&self, name: &str) -> bool {
         let name = name.strip_prefix(&format!("{}/", self.cluster)).unwrap_or(name);
-        name == self.name() || Self::number_in(name) == Some(self.number())
+        name == self.name()
     }
 
     /// The snapshot that the backup holds.

@@ -39,7 +39,7 @@ pub use scan::ScanStream;
 pub use seal::Sealed;
 pub use transaction::{CommitError, Lock, LockWait, OwnWorkspace, Transaction, Transactions, rows_to_lock};
 pub use upkeep::{ChunkSizes, Maintained, Maintenance};
-pub use view::CatalogView;
+pub use view::{CatalogView, sequence_reached};
 pub use watch::CatalogWatch;
 
 /// The cluster as one node sees it: channels to every node, the meta group, and the newest catalog view.

@@ -422,6 +422,13 @@ fn cell_of(chunk: &Chunk) -> Cell {
     Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
 }
 
+/// The setting with the furthest position that a sequence had before it was set back. A text that is no number stands
+/// for its end.
+#[must_use]
+pub fn sequence_reached(oid: u32) -> String {
+    format!("sequence.reached.{oid}")
+}
+
 #[cfg(test)]
 mod tests {
     use meridian_proto::{Epoch, Slot, TimeRange, TimeUs};

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meridian_client::cluster::sequence_reached;
 use meridian_proto::catalog::{CatalogObjectKey, number_in_batch};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::INTERNAL;
+use meridian_proto::object::Sequence;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA, DUPLICATE_TABLE, INVALID_SCHEMA_NAME,
@@ -96,8 +98,24 @@ impl Catalog {
         if !is_same && is_taken {
             return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", object.name)));
         }
+        if let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&object.kind, &was.kind) {
+            self.note_reached(object.oid, was, now)?;
+        }
         self.put_object(object);
         Ok(Reply::Done)
+    }
+
+    /// Keeps the furthest position of a sequence that is set back, for a restore to an earlier time. Logs without
+    /// marks are of released versions, and must give the catalog that they gave.
+    fn note_reached(&mut self, oid: u32, was: &Sequence, now: &Sequence) -> Outcome {
+        let place =
+            |next: Option<i64>| next.map_or(i128::MAX, |next| i128::from(next) * i128::from(was.increment.signum()));
+        let name = sequence_reached(oid);
+        let before = self.setting(&name).map(|reached| place(reached.parse().ok()));
+        if self.time_marks().next().is_none() || place(was.next) <= place(now.next).max(before.unwrap_or(i128::MIN)) {
+            return Ok(Reply::Done);
+        }
+        self.set_setting(name, Some(was.next.map_or_else(|| "end".to_owned(), |next| next.to_string())))
     }
 
     pub(super) fn drop_object(&mut self, oid: u32) -> Outcome {
@@ -169,6 +187,8 @@ impl Catalog {
         self.objects.remove(&oid);
         self.changed.insert(CatalogObjectKey::Object(oid));
         self.forget_access(oid);
+        // No setting is refused when it is removed.
+        _ = self.set_setting(sequence_reached(oid), None);
     }
 
     pub(super) fn has_schema(&self, name: &str) -> bool {

@@ -161,3 +161,32 @@ async fn a_data_node_that_loses_its_disk_during_a_restore_can_come_back() {
     assert_eq!(sql.one(ROWS).await, expected);
     cluster.assert_no_panic();
 }
+
+#[tokio::test]
+async fn a_backup_of_a_lost_cluster_is_not_mistaken_for_one_with_its_number() {
+    let folder = Folder::new();
+    let (lost, node) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    lost.connect().await.run("CALL backup_cluster()").await;
+    let sql = node.connect().await;
+    sql.run("CALL backup_cluster('keep-me')").await;
+    assert_eq!(sql.fail("CALL drop_backup('backup-1')").await.0, "42704");
+    assert_eq!(sql.rows("SELECT name FROM meridian_information.backups ORDER BY 1").await, ["backup-1", "keep-me"]);
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_repeats_no_id_of_a_sequence_that_was_set_back() {
+    let folder = Folder::new();
+    let (node, empty) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let (sql, other) = (node.connect().await, empty.connect().await);
+    sql.run("CREATE TABLE p (id serial PRIMARY KEY, v int)").await;
+    sql.run("INSERT INTO p (v) SELECT generate_series(1, 100)").await;
+    let time = sql.one("SELECT clock_timestamp() FROM pg_sleep(0.3)").await;
+    sql.run("SELECT pg_sleep(0.3); DELETE FROM p; SELECT setval('p_id_seq', 1, false)").await;
+    sql.run("CALL backup_cluster()").await;
+    other.run(&format!("CALL restore_cluster(as_of => '{time}')")).await;
+    assert_eq!(other.one("INSERT INTO p (v) VALUES (0) RETURNING id > 100").await, "t");
+    sql.run(&format!("CALL restore_table('p', 'earlier', as_of => '{time}')")).await;
+    assert_eq!(sql.one("INSERT INTO earlier (v) VALUES (0) RETURNING id > 100").await, "t");
+    sql.run("CALL restore_table('p', 'later')").await;
+    assert_eq!(sql.one("INSERT INTO later (v) VALUES (0) RETURNING id").await, "1");
+}
