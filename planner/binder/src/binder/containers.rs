@@ -190,8 +190,10 @@ pub(super) fn no_subscripts(value: &Expr) -> SqlError {
 
 pub(super) fn field_at(record: Expr, position: usize, field: &Field) -> Expr {
     let place = record.place;
+    // An aggregate or a set in any field decides how many rows the query has, also when a view is printed.
+    let makes_rows = record.any(&mut |part, _| matches!(part.node, Node::Aggregate { .. } | Node::Set(_)));
     match record.node {
-        Node::Row { mut fields, .. } => fields.swap_remove(position),
+        Node::Row { mut fields, .. } if !makes_rows => fields.swap_remove(position),
         node => {
             let node = Node::Field(Box::new(Expr { node, ..record }), position);
             Expr { node, of: field.of.clone(), typmod: field.typmod, place }

@@ -114,7 +114,12 @@ impl Lowering<'_> {
         let mut order = Vec::with_capacity(aggregate.order.len());
         for sorted in &aggregate.order {
             let value = self.value(&sorted.by)?;
-            order.push(self.sort(value, if is_plain { &Type::Unknown } else { &sorted.by.of }, sorted)?);
+            order.push(self.sort_among(
+                value,
+                if is_plain { &Type::Unknown } else { &sorted.by.of },
+                sorted,
+                &aggregate.order,
+            )?);
         }
         let filter = aggregate.filter.as_ref().map(|filter| self.value(filter)).transpose()?.map(|filter| filter.expr);
         Ok(Clauses { is_distinct: aggregate.is_distinct, ignores_nulls: aggregate.ignores_nulls, filter, order, over })

@@ -152,6 +152,19 @@ impl Lowering<'_> {
         Ok(Value::flag(Expr::InList(InList::new(Box::new(value.expr), list, negated))))
     }
 
+    /// One key of a list. Both zeros are equal, which shows only where further keys follow.
+    pub(super) fn sort_among<T>(
+        &mut self,
+        value: Value,
+        of: &Type,
+        order: &Order<T>,
+        all: &[Order<T>],
+    ) -> Result<SortExpr> {
+        let is_last = all.last().is_some_and(|last| std::ptr::eq(last, order));
+        let value = if of.is_float() && !is_last { self.key(value, of, Use::Hash)? } else { value };
+        self.sort(value, of, order)
+    }
+
     pub(super) fn sort<T>(&mut self, value: Value, of: &Type, order: &Order<T>) -> Result<SortExpr> {
         Ok(self.key(value, of, Use::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
     }

@@ -101,7 +101,10 @@ impl Lowering<'_> {
         let types: Vec<&Type> = query.targets.iter().map(|target| &target.of).collect();
         let Rows { plan, columns } =
             if query.distinct == Some(Distinct::All) { self.distinct(rows, &types)? } else { rows };
-        let order = query.order.iter().map(|order| self.sort(columns[order.by].clone(), types[order.by], order));
+        let order = query
+            .order
+            .iter()
+            .map(|order| self.sort_among(columns[order.by].clone(), types[order.by], order, &query.order));
         let order = order.collect::<Result<Vec<_>>>()?;
         let is_limited = query.limit.is_some() || query.offset.is_some();
         let is_sorted = matches!(query.distinct, Some(Distinct::On(_))) || (keeps_keys && !is_limited);
@@ -117,7 +120,9 @@ impl Lowering<'_> {
         let sort_keys = query.order.iter().map(|order| self.target(query, order.by, keys)).collect::<Result<_>>()?;
         // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
         let Rows { plan, columns } = self.extend(plan, "key", sort_keys)?;
-        let sort = |(order, key): (&Order<usize>, &Value)| self.sort(key.clone(), &query.targets[order.by].of, order);
+        let sort = |(order, key): (&Order<usize>, &Value)| {
+            self.sort_among(key.clone(), &query.targets[order.by].of, order, &query.order)
+        };
         let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
         let mut plan = sorted(plan, order.clone());
         if query.targets.iter().any(has_set) {
@@ -149,7 +154,9 @@ impl Lowering<'_> {
         let values = query.targets.iter().enumerate().map(early).collect::<Result<_>>()?;
         let Rows { plan, columns } = self.extend(plan, "column", values)?;
         let Rows { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
-        let sort = |order: &Order<usize>| self.sort(columns[order.by].clone(), &query.targets[order.by].of, order);
+        let sort = |order: &Order<usize>| {
+            self.sort_among(columns[order.by].clone(), &query.targets[order.by].of, order, &query.order)
+        };
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
         for position in (0..query.targets.len()).filter(|position| has_set(&query.targets[*position])) {

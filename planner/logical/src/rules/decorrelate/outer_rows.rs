@@ -10,7 +10,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
+    Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
     MaterializedCteScan, WindowFrame,
 };
 use meridian_fragment::PlanWalk;
@@ -79,7 +79,10 @@ impl<'a> OuterRows<'a> {
     /// Adds the computation of the rows to a plan that reads them.
     pub(super) fn finish(self, plan: LogicalPlan) -> Result<LogicalPlan> {
         if self.reads.get() > 0 {
-            let cte = MaterializedCte::try_new(self.id, NAME, Arc::new(self.body), Arc::new(plan))?;
+            // DataFusion adds columns to a LATERAL join when it converts that, and the scans read by position.
+            let columns: Vec<Expr> = self.body.schema().columns().into_iter().map(Expr::Column).collect();
+            let body = LogicalPlanBuilder::from(self.body).project(columns)?.build()?;
+            let cte = MaterializedCte::try_new(self.id, NAME, Arc::new(body), Arc::new(plan))?;
             return Ok(LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)));
         }
         // Only the query itself reads the rows, so its scan is replaced by their plan and nothing is materialized.

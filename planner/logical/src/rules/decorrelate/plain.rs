@@ -30,15 +30,25 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
 /// no join of IN with such a plan.
 fn aggregates_twice(plan: &LogicalPlan) -> Result<bool> {
     let (mut count, mut has_single_row, mut has_ours) = (0, false, false);
-    plan.apply(|node| {
-        count +=
-            usize::from(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)));
-        has_single_row |= matches!(node, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty());
-        node.apply_exprs(|expr| {
-            has_ours = has_ours || expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))?;
-            Ok(TreeNodeRecursion::Continue)
-        })
-    })?;
+    let mut plans = vec![plan.clone()];
+    while let Some(plan) = plans.pop() {
+        plan.apply(|node| {
+            count += usize::from(matches!(
+                node,
+                LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)
+            ));
+            has_single_row |= matches!(node, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty());
+            node.apply_exprs(|expr| {
+                has_ours = has_ours || expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))?;
+                // These become joins within the plan first.
+                expr.apply(|expr| {
+                    let alone = subquery_of(expr).filter(|of| of.outer_ref_columns.is_empty());
+                    plans.extend(alone.map(|of| LogicalPlan::clone(&of.subquery)));
+                    Ok(TreeNodeRecursion::Continue)
+                })
+            })
+        })?;
+    }
     Ok(has_ours || has_single_row && count > 1)
 }
 
@@ -80,9 +90,12 @@ pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<boo
                 && !hides_columns(projection)
                 && is_plain(&projection.input, conditions)?)
         }
-        LogicalPlan::SubqueryAlias(alias) => is_plain(&alias.input, conditions),
+        // Only the name of a LATERAL side itself may stand above a condition.
+        LogicalPlan::SubqueryAlias(alias) if matches!(*alias.input, LogicalPlan::Subquery(_)) => {
+            is_plain(&alias.input, conditions)
+        }
         LogicalPlan::Subquery(subquery) => is_plain(&subquery.subquery, conditions),
-        // DataFusion loses the columns of a condition that it pulls up through a join.
+        // DataFusion loses the columns of a condition that it pulls up through a join or a subquery in FROM.
         _ => Ok(false),
     }
 }
