@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
+use meridian_client::cluster::sequence_reached;
+use meridian_proto::catalog::Setting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{DATABASE_OID, PUBLIC_SCHEMA_OID};
@@ -86,6 +88,9 @@ impl Cut {
         catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))));
         for object in self.objects() {
             catalog.push(CatalogObject::Object(self.with_position(object)?));
+            let name = sequence_reached(object.oid);
+            let reached = view.setting(&name).map(str::to_owned);
+            catalog.extend(reached.map(|value| CatalogObject::Setting(Setting { name, value })));
         }
         catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
         let jobs = view.jobs().filter(|job| job.action.is_some() || oids.contains(&job.table.0));

@@ -105,14 +105,13 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Keeps the furthest position of a sequence that is set back, for a restore to an earlier time. Logs without
-    /// marks are of released versions, and must give the catalog that they gave.
+    /// Keeps the furthest position of a sequence that is set back, for a restore to an earlier time.
     fn note_reached(&mut self, oid: u32, was: &Sequence, now: &Sequence) -> Outcome {
         let place =
             |next: Option<i64>| next.map_or(i128::MAX, |next| i128::from(next) * i128::from(was.increment.signum()));
         let name = sequence_reached(oid);
         let before = self.setting(&name).map(|reached| place(reached.parse().ok()));
-        if self.time_marks().next().is_none() || place(was.next) <= place(now.next).max(before.unwrap_or(i128::MIN)) {
+        if place(was.next) <= place(now.next).max(before.unwrap_or(i128::MIN)) {
             return Ok(Reply::Done);
         }
         self.set_setting(name, Some(was.next.map_or_else(|| "end".to_owned(), |next| next.to_string())))

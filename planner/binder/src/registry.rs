@@ -5,7 +5,7 @@ mod function;
 mod notation;
 
 use meridian_planner_syntax::calls::hidden_name;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
 pub use self::function::{
@@ -25,6 +25,14 @@ const TABLES: [&str; 11] = [
     include_str!("registry/timescale.txt"),
     include_str!("registry/extensions.txt"),
 ];
+
+/// Whether a user's routine of this name comes before the built-in one. These names of TimescaleDB and its toolkit were
+/// free in released versions, and many are everyday words.
+pub(crate) fn yields(name: &str) -> bool {
+    static NAMES: LazyLock<HashSet<&str>> =
+        LazyLock::new(|| include_str!("registry/yielding.txt").split_whitespace().collect());
+    NAMES.contains(name)
+}
 
 static BY_NAME: LazyLock<HashMap<String, Vec<Arc<Function>>>> = LazyLock::new(|| {
     let mut by_name = HashMap::<_, Vec<_>>::new();

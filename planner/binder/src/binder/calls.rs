@@ -68,7 +68,7 @@ impl Binder<'_> {
         let built_in = choose(all, &arguments, Casts::Strict);
         let is_own = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         let routines = match built_in {
-            Choice::One(..) if is_own => Vec::new(),
+            Choice::One(..) if is_own && !registry::yields(&name.name) => Vec::new(),
             _ => self.catalog.routines(name)?,
         };
         let mut is_ambiguous = false;

@@ -66,7 +66,7 @@ impl Session {
                 let message =
                     format!("insert or update on table \"{}\" violates foreign key constraint \"{name}\"", table.name);
                 if foreign.is_full {
-                    let mixed = format!("SELECT 1 FROM {rows} WHERE num_nonnulls({list}) > 0 AND NOT ({present})");
+                    let mixed = format!("SELECT 1 FROM {rows} a WHERE num_nonnulls({list}) > 0 AND NOT ({present})");
                     if self.counterexample(table, &mixed, cancel).await?.is_some() {
                         let error = SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(MIXED_NULLS);
                         return Err(error.about(table, Some(name)));
