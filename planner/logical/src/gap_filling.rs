@@ -2,4 +2,3 @@
 
 pub(crate) mod bounds;
 pub(crate) mod node;
-pub mod physical;

@@ -7,10 +7,11 @@
 mod expansion;
 pub mod parameters;
 pub mod functions;
+mod gap_filling;
 mod rules;
 pub mod state;
 pub mod generic_plan;
-pub mod gap_filling;
+pub mod physical;
 pub mod relations;
 mod lower;
 mod names;

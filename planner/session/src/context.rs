@@ -24,7 +24,7 @@ use meridian_planner_base::sequences::Sequences;
 use meridian_planner_base::supervision::InheritedAccounts;
 use meridian_planner_base::table_locks::TableLocks;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_logical::gap_filling::physical::Planner;
+use meridian_planner_logical::physical::Planner;
 use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::heavy::HeavyThreads;
 use meridian_planner_physical::operators::Texts;

@@ -37,7 +37,7 @@ use meridian_planner_base::fixtures::{environment, view};
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::{NamedTables, Overlay, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
-use meridian_planner_logical::gap_filling::physical::Planner;
+use meridian_planner_logical::physical::Planner;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::explain::{Document, Drawing, Shown};

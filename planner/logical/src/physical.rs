@@ -1,4 +1,4 @@
-//! Turns the logical operator that fills gaps into the physical one, which gateways and shards both run.
+//! Turns our logical operators, gap filling and the as-of join, into physical ones, which gateways and shards both run.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, ready};
 use meridian_fragment::gap_fill::{GapFillExec, Settings};
 use meridian_planner_base::at_once::Planned;
 
-use super::node::GapFill;
+use crate::gap_filling::node::GapFill;
 use crate::rules::decorrelate::AsOfJoin;
 
 /// DataFusion's planner, with the operator that fills gaps and the as-of join.
