@@ -27,8 +27,8 @@ pub struct Point {
 pub struct Listed {
     /// Oldest first, each with its store.
     pub backups: Vec<(Url, Backup)>,
-    /// The errors of descriptors that could not be read.
-    pub unreadable: Vec<Refusal>,
+    /// The errors of descriptors that could not be read, each with its cluster.
+    pub unreadable: Vec<(ClusterId, Refusal)>,
 }
 
 /// A backup that is read.
@@ -51,7 +51,7 @@ impl Runner {
             for cluster in store.clusters().await? {
                 let listing = store.backups(cluster).await?;
                 listed.backups.extend(listing.backups.into_iter().map(|backup| (url, backup)));
-                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| refusal));
+                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| (cluster, refusal)));
             }
         }
         // One store may be a copy of the other.
@@ -67,6 +67,8 @@ impl Runner {
         own: Option<ClusterId>,
     ) -> Result<(Listed, Vec<usize>), Refusal> {
         let mut listed = self.list().await?;
+        let named = point.cluster.or_else(|| point.backup.as_ref()?.split_once('/')?.0.parse().ok());
+        listed.unreadable.retain(|(cluster, _)| named.is_none_or(|named| named == *cluster));
         let is_meant = |backup: &Backup| {
             point.cluster.is_none_or(|cluster| cluster == backup.cluster)
                 && point.backup.as_ref().is_none_or(|name| backup.is_called(name))
@@ -74,13 +76,18 @@ impl Runner {
         let clusters = listed.backups.iter().filter(|(_, backup)| is_meant(backup)).map(|(_, backup)| backup.cluster);
         let cluster = match one_cluster(clusters.collect(), own)? {
             Some(cluster) => cluster,
-            None => return Err(listed.unreadable.pop().unwrap_or_else(|| missing(point))),
+            None => return Err(listed.unreadable.pop().map_or_else(|| missing(point), |(_, refusal)| refusal)),
         };
+        // Another cluster's damaged backup may be the one that is meant.
+        if let Some((_, refusal)) = listed.unreadable.iter().find(|(of, _)| *of != cluster && own != Some(cluster)) {
+            return Err(with_hint(refusal.sqlstate(), refusal.to_string(), "Name the cluster to restore.".to_owned()));
+        }
+        listed.unreadable.retain(|(of, _)| *of == cluster);
         listed.backups.retain(|(_, backup)| backup.cluster == cluster);
         let meant = (0..listed.backups.len()).filter(|at| is_meant(&listed.backups[*at].1));
         let Some(time) = point.as_of else {
             // The damaged one may be the newest.
-            if let Some(refusal) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
+            if let Some((_, refusal)) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
                 return Err(with_hint(
                     refusal.sqlstate(),
                     refusal.to_string(),

@@ -159,7 +159,8 @@ impl Catalog {
     /// Applies all commands of a batch or none (promise 4).
     fn apply_batch(&mut self, version: CatalogVersion, commands: Vec<Command>) -> Outcome {
         let before = self.clone();
-        let mut created = Vec::new();
+        let dropped = |command: &Command| if let Command::DropObject { oid } = command { Some(*oid) } else { None };
+        let (mut created, dropped) = (Vec::new(), commands.iter().filter_map(dropped).collect::<Vec<_>>());
         let apply = |mut command: Command| {
             if let Command::CreateObject { object, .. } = &mut command {
                 objects::name_created_owner(object, &created);
@@ -180,7 +181,10 @@ impl Catalog {
         };
         let replies: Result<Vec<_>, _> = commands.into_iter().map(apply).collect();
         match replies.and_then(|replies| self.check_changed_keys().map(|()| replies)) {
-            Ok(replies) => Ok(Reply::Batch(replies)),
+            Ok(replies) => {
+                dropped.into_iter().for_each(|oid| self.pass_on_reached(&before, oid));
+                Ok(Reply::Batch(replies))
+            }
             Err(refusal) => {
                 *self = before;
                 Err(refusal)

@@ -99,22 +99,38 @@ impl Catalog {
             return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", object.name)));
         }
         if let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&object.kind, &was.kind) {
-            self.note_reached(object.oid, was, now)?;
+            self.note_reached(object.oid, was, now);
         }
         self.put_object(object);
         Ok(Reply::Done)
     }
 
     /// Keeps the furthest position of a sequence that is set back, for a restore to an earlier time.
-    fn note_reached(&mut self, oid: u32, was: &Sequence, now: &Sequence) -> Outcome {
+    fn note_reached(&mut self, oid: u32, was: &Sequence, now: &Sequence) {
         let place =
             |next: Option<i64>| next.map_or(i128::MAX, |next| i128::from(next) * i128::from(was.increment.signum()));
         let name = sequence_reached(oid);
         let before = self.setting(&name).map(|reached| place(reached.parse().ok()));
-        if place(was.next) <= place(now.next).max(before.unwrap_or(i128::MIN)) {
-            return Ok(Reply::Done);
+        if place(was.next) > place(now.next).max(before.unwrap_or(i128::MIN)) {
+            // No such setting is refused.
+            _ = self.set_setting(name, Some(was.next.map_or_else(|| "end".to_owned(), |next| next.to_string())));
         }
-        self.set_setting(name, Some(was.next.map_or_else(|| "end".to_owned(), |next| next.to_string())))
+    }
+
+    /// RESTART drops a sequence and creates its successor in one batch. `before` is the catalog before that batch.
+    pub(super) fn pass_on_reached(&mut self, before: &Self, dropped: u32) {
+        let Some(old) = before.objects.get(&dropped) else { return };
+        let ObjectKind::Sequence(was) = &old.kind else { return };
+        let successor = self.objects.iter().find_map(|(oid, new)| {
+            let ObjectKind::Sequence(now) = &new.kind else { return None };
+            let has_name = (&new.namespace, &new.name) == (&old.namespace, &old.name);
+            (has_name || was.owner.is_some() && now.owner == was.owner).then(|| (*oid, now.clone()))
+        });
+        let Some((oid, now)) = successor else { return };
+        if let Some(reached) = before.setting(&sequence_reached(dropped)) {
+            self.note_reached(oid, &Sequence { next: reached.parse().ok(), ..was.clone() }, &now);
+        }
+        self.note_reached(oid, was, &now);
     }
 
     pub(super) fn drop_object(&mut self, oid: u32) -> Outcome {

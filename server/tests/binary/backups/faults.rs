@@ -189,4 +189,32 @@ async fn a_restore_to_a_time_repeats_no_id_of_a_sequence_that_was_set_back() {
     assert_eq!(sql.one("INSERT INTO earlier (v) VALUES (0) RETURNING id > 100").await, "t");
     sql.run("CALL restore_table('p', 'later')").await;
     assert_eq!(sql.one("INSERT INTO later (v) VALUES (0) RETURNING id").await, "1");
+    sql.run("ALTER SEQUENCE p_id_seq RESTART WITH 3").await;
+    sql.run("TRUNCATE p RESTART IDENTITY").await;
+    sql.run("CALL drop_backup('backup-1')").await;
+    sql.run("CALL backup_cluster()").await;
+    sql.run(&format!("CALL restore_table('p', 'restarted', as_of => '{time}')")).await;
+    assert_eq!(sql.one("INSERT INTO restarted (v) VALUES (0) RETURNING id > 100").await, "t");
+}
+
+#[tokio::test]
+async fn a_damaged_descriptor_neither_lets_another_cluster_stand_in_nor_blocks_it() {
+    let folder = Folder::new();
+    let nodes = [(); 2].map(|()| Node::start_with(&folder.flags()));
+    let (damaged, sound) = (nodes[0].connect().await, nodes[1].connect().await);
+    let take = "CALL backup_cluster('n')";
+    damaged.run("CREATE TABLE t AS SELECT 'damaged' AS v").await;
+    damaged.run(take).await;
+    let is_descriptor = |path: &std::path::Path| path.parent().is_some_and(|of| of.ends_with("backups"));
+    let descriptors: Vec<_> =
+        crate::common::snapshot(folder.folder.path()).into_iter().filter(|(of, _)| is_descriptor(of)).collect();
+    sound.run("CREATE TABLE t AS SELECT 'sound' AS v").await;
+    sound.run(take).await;
+    for (path, mut bytes) in descriptors {
+        bytes[20] ^= 1;
+        std::fs::write(path, bytes).unwrap();
+    }
+    assert_eq!(damaged.fail("CALL restore_table('t', 'back', backup => 'n')").await.0, "XX001");
+    sound.run("CALL restore_table('t', 'back')").await;
+    assert_eq!(sound.one("TABLE back").await, "sound");
 }
