@@ -63,6 +63,17 @@ impl SharedDisk {
         .await
     }
 
+    /// Runs a step, which is told whether commits are coming. Then steps take turns, and each is followed by a pause.
+    fn paced<T>(&self, step: impl FnOnce(bool) -> io::Result<T>) -> io::Result<T> {
+        if !(self.is_busy)() {
+            return step(false);
+        }
+        let (_turn, started) = (self.turn.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let done = step(true)?;
+        std::thread::sleep(REST_MAX.min(started.elapsed() * RESTS));
+        Ok(done)
+    }
+
     fn create_folder(&self, folder: &Path) -> io::Result<()> {
         let mut known = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.contains(folder) {
@@ -78,15 +89,12 @@ impl SharedDisk {
 impl Staged {
     fn write(&self, mut position: u64, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let turn = (self.disk.is_busy)().then(|| self.disk.turn.lock().unwrap_or_else(PoisonError::into_inner));
-            let (piece, rest) = bytes.split_at(if turn.is_some() { bytes.len().min(PIECE_BYTES) } else { bytes.len() });
-            let started = Instant::now();
-            self.file.write_all_at(piece, position)?;
-            self.write_out(position, piece.len(), turn.is_some())?;
-            if turn.is_some() {
-                std::thread::sleep(REST_MAX.min(started.elapsed() * RESTS));
-            }
-            (position, bytes) = (position + piece.len() as u64, rest);
+            let written = self.disk.paced(|is_busy| {
+                let piece = &bytes[..if is_busy { bytes.len().min(PIECE_BYTES) } else { bytes.len() }];
+                self.file.write_all_at(piece, position)?;
+                self.write_out(position, piece.len(), is_busy).map(|()| piece.len())
+            })?;
+            (position, bytes) = (position + written as u64, &bytes[written..]);
         }
         Ok(())
     }
@@ -105,9 +113,9 @@ impl Staged {
     }
 
     fn complete(&self) -> io::Result<()> {
-        self.file.sync_all()?;
+        self.disk.paced(|_| self.file.sync_all())?;
         std::fs::rename(&self.path, &self.target)?;
-        File::open(self.target.parent().unwrap_or(&self.disk.root))?.sync_all()
+        self.disk.paced(|_| File::open(self.target.parent().unwrap_or(&self.disk.root))?.sync_all())
     }
 }
 
