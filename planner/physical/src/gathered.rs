@@ -1,12 +1,10 @@
 //! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards, or when it
 //! must spill. Aggregates, limits, orders and joins hold for a whole partition, so the shards run only the leaves.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::execution::memory_pool::MemoryConsumer;
-use datafusion::execution::memory_pool::MemoryLimit;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet};
@@ -24,30 +22,7 @@ pub(crate) fn run_gathered(
     // A plan with a dynamic filter runs only once, so each partition decodes its own.
     let plan = paced(&decode(fragment)?)?;
     let source = Arc::new(Gathered { open, context: Arc::clone(context) });
-    let context = task_context(source, context.runtime_env(), context.session_config().batch_size());
-    plan.execute(0, with_smaller_merges(&context))
-}
-
-/// Each sort keeps memory back for merging its runs. The fragments of all shards may run here at once, each with
-/// several sorts, and DataFusion's fixed amount would leave them nothing.
-fn with_smaller_merges(context: &TaskContext) -> Arc<TaskContext> {
-    const SHARES: usize = 16;
-    let mut config = context.session_config().clone();
-    if let MemoryLimit::Finite(bytes) = context.memory_pool().memory_limit() {
-        let kept_back = config.options().execution.sort_spill_reservation_bytes.min(bytes / SHARES);
-        config = config.with_sort_spill_reservation_bytes(kept_back);
-    }
-    let (session, runtime) = (context.session_id(), context.runtime_env());
-    Arc::new(TaskContext::new(
-        None,
-        session,
-        config,
-        HashMap::new(),
-        HashMap::new(),
-        HashMap::new(),
-        HashMap::new(),
-        runtime,
-    ))
+    plan.execute(0, task_context(source, context.runtime_env(), context.session_config().batch_size()))
 }
 
 struct Gathered<F> {

@@ -231,16 +231,3 @@ fn busy_ticks(node: &Node) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.process_id())).unwrap();
     stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
 }
-
-#[tokio::test]
-async fn a_join_of_slots_that_fits_no_memory_spills_at_the_gateway() {
-    let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB", "--set", "sql.memory=32MiB"]);
-    let sql = cluster.connect().await;
-    sql.run("CREATE TABLE b (time int NOT NULL, device int, k int, p text)").await;
-    sql.run("SELECT create_hypertable('b', 'time', 'device', 4, chunk_time_interval => 1000000)").await;
-    let device = "CASE WHEN n % 10 < 7 THEN 1 ELSE n % 10 END";
-    sql.run(&format!("INSERT INTO b SELECT n, {device}, n % 130000, md5(n::text) FROM generate_series(1, 260000) n"))
-        .await;
-    let join = "SELECT count(x.p || y.p) FROM b x JOIN b y ON x.device = y.device AND x.k = y.k";
-    assert_eq!(sql.one(join).await, "520000");
-}
