@@ -48,7 +48,7 @@ pub(crate) fn placement_of(plan: &Plan, is_on_shards: bool) -> Option<String> {
     }
     match left.downcast_ref::<SideExec>() {
         Some(side) if !side.reason().is_empty() => Some(format!("access node, since {}", side.reason())),
-        _ => Join::of(plan).map(|_| "access node, since it is part of a recursion or finds rows to change".to_owned()),
+        _ => Join::of(plan).map(|_| "access node, since it is part of a recursion or of a broadcast side".to_owned()),
     }
 }
 

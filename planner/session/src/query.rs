@@ -26,7 +26,6 @@ use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{Options, has_joins, prepare};
 use meridian_planner_physical::operators::Texts;
-use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::survey_tables;
@@ -353,7 +352,16 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        Ok(prepare(self.uncut_plan(plan, cancel).await?, self.join_options(cancel))?)
+        self.runnable(self.uncut_plan(plan, cancel).await?, cancel)
+    }
+
+    /// Makes a plan of [`Self::uncut_plan`] ready to run.
+    pub(crate) fn runnable(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        Ok(prepare(plan, self.join_options(cancel))?)
     }
 
     fn join_options(&self, cancel: &CancellationToken) -> Options {
@@ -363,7 +371,8 @@ impl Session {
         Options { leaves, pushes_joins, cancel: cancel.clone() }
     }
 
-    async fn uncut_plan(
+    /// DataFusion's physical plan, with nothing pushed down.
+    pub(crate) async fn uncut_plan(
         &self,
         plan: &LogicalPlan,
         cancel: &CancellationToken,
@@ -373,17 +382,6 @@ impl Session {
         }
         let base = &self.gateway.base;
         cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await
-    }
-
-    /// The physical plan with its fragments. Its joins do not watch `cancel` yet.
-    pub(crate) async fn cut_plan(
-        &self,
-        plan: &LogicalPlan,
-        cancel: &CancellationToken,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let plan = self.uncut_plan(plan, cancel).await?;
-        let leaves = self.settings().is_on("meridian.enable_leaves");
-        Ok(distribute(plan, leaves)?)
     }
 
     /// Evaluates the arguments of `EXECUTE name(...)`.

@@ -27,7 +27,6 @@ use meridian_planner_base::outcome::{Outcome, RowStream};
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::plan::{Assignment, Planned, Planning};
-use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
 use meridian_planner_syntax::statements::returning::Returning;
@@ -81,6 +80,7 @@ pub(crate) struct Ran {
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
 struct SearchPlan {
+    /// The plan with nothing pushed down, until it is known where the rows are changed.
     query: Arc<dyn ExecutionPlan>,
     /// Builds the new rows; `None` for DELETE.
     maker: Option<RowMaker>,
@@ -147,7 +147,7 @@ impl Session {
             // A plan cannot run twice, and the sides of this one have run.
             (found, way) = (Box::pin(self.plan_search(&asked, change.is_numbered(&asked.table))).await?, Err(detour));
         }
-        let plan = shown_plan(&mut found, &way, cancel)?;
+        let plan = self.shown_plan(&mut found, &way, cancel)?;
         let (row_count, returned) = match way {
             Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?,
             Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
@@ -218,7 +218,7 @@ impl Session {
         let asked = self.check_change(change, catalog, parameters, cancel)?;
         self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
         let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
-        found.query = stoppable(found.query, cancel)?;
+        found.query = self.runnable(found.query, cancel)?;
         match decided {
             Some(rows) => Ok(self.search_in(&asked, found, ready(rows))),
             None => self.start_search(&asked, found).await,
@@ -256,8 +256,24 @@ impl Session {
         let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
         let plan = planning.optimize(plan)?;
         let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
-        let query = self.cut_plan(&plan, cancel).await?;
+        let query = self.uncut_plan(&plan, cancel).await?;
         Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins })
+    }
+
+    /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
+    fn shown_plan(
+        &self,
+        found: &mut SearchPlan,
+        way: &Way,
+        cancel: &CancellationToken,
+    ) -> Result<ChangePlan, SqlError> {
+        Ok(match way {
+            Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
+            Err(detour) => {
+                found.query = self.runnable(Arc::clone(&found.query), cancel)?;
+                ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
+            }
+        })
     }
 
     async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
@@ -367,17 +383,6 @@ impl Search {
         self.has_repeated |= is_first.contains(&false);
         Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
     }
-}
-
-/// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
-fn shown_plan(found: &mut SearchPlan, way: &Way, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
-    Ok(match way {
-        Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
-        Err(detour) => {
-            found.query = stoppable(Arc::clone(&found.query), cancel)?;
-            ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
-        }
-    })
 }
 
 /// Whether a volatile function may have a say in which rows the query returns.

@@ -9,7 +9,6 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::update_delete::Change;
 use tokio_util::sync::CancellationToken;
 
-use super::shown_plan;
 use crate::query::explain::ChangePlan;
 use crate::session::Session;
 
@@ -22,7 +21,7 @@ impl Session {
     ) -> Result<ChangePlan, SqlError> {
         let catalog = self.catalog_now(cancel).await?;
         let (mut found, way) = self.plan_change(&self.check_change(change, &catalog, parameters, cancel)?).await?;
-        shown_plan(&mut found, &way, cancel)
+        self.shown_plan(&mut found, &way, cancel)
     }
 
     /// The query that [`Self::search`] would start.
@@ -34,6 +33,6 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let asked = self.check_change(change, catalog, parameters, cancel)?;
-        Ok(self.plan_search(&asked, change.is_numbered(&asked.table)).await?.query)
+        self.runnable(self.plan_search(&asked, change.is_numbered(&asked.table)).await?.query, cancel)
     }
 }

@@ -16,6 +16,7 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rounds::Rounds;
+use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
@@ -97,11 +98,13 @@ impl Session {
     }
 
     fn push(&self, asked: &Asked<'_>, found: &SearchPlan) -> Result<Way, SqlError> {
-        let (table, mut cut) = (&asked.table, Cut::default());
+        let table = &asked.table;
         if self.code.watches(table.id) {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
-        let fragment = cut.fragment(&found.query, (0..table.schema.columns.len()).collect());
+        let query = distribute(Arc::clone(&found.query), self.settings().is_on("meridian.enable_leaves"))?;
+        let mut cut = Cut::default();
+        let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
         let Some((mut fragment, scan)) = fragment.zip(cut.scan).filter(|_| cut.sides.len() <= JOINS_MAX) else {
             return Ok(Err(if cut.is_empty { "no chunk has such rows" } else { "data nodes cannot run the query" }));
         };
