@@ -9,6 +9,8 @@
 //! continue by spilling after each batch. With very many operators the pool is then exceeded, rather than any of them
 //! failing.
 //!
+//! A sort cannot spill without memory to merge its runs, so each sort's merge is guaranteed two of those least shares.
+//!
 //! The memory of hash aggregates counts twice. They report memory only after they have used it, their buffers double
 //! when they grow, and they copy groups in order to spill or emit them.
 
@@ -20,6 +22,8 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool
 
 /// Part of the name that identifies a consumer as a hash aggregate.
 const HASH_AGGREGATE: &str = "HashAggregateStream";
+/// Start of the name that identifies a consumer as the merge of a sort's runs.
+const SORT_MERGE: &str = "ExternalSorterMerge";
 /// Operators that cannot spill are guaranteed 1 / this part of the pool.
 const OTHERS_PART: usize = 4;
 
@@ -102,7 +106,9 @@ impl MemoryPool for OperatorPool {
             whole <= held.share(self.bytes_max).max(self.share_min)
                 || wanted <= free.saturating_sub(self.bytes_max / OTHERS_PART)
         } else {
-            wanted <= free || held.by_others + wanted <= self.bytes_max / OTHERS_PART
+            wanted <= free
+                || held.by_others + wanted <= self.bytes_max / OTHERS_PART
+                || consumer.name().starts_with(SORT_MERGE) && reservation.size() + wanted <= 2 * self.share_min
         };
         if !is_given {
             return Err(DataFusionError::ResourcesExhausted(format!(

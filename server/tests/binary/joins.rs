@@ -100,6 +100,31 @@ async fn a_join_that_does_not_fit_spills() {
     assert_eq!(sql.one(query).await, "300010|300000|123373719");
     let plan = plan(&sql, query).await;
     assert!(plan.contains("do not fit into memory") && plan.contains("Bytes Spilled"), "{plan}");
+    sql.run("DELETE FROM a USING b WHERE a.k = b.k AND a.note < b.note AND (a.k + length(b.note)) % 1000 = 0").await;
+    assert_eq!(sql.one("SELECT count(*) FROM a").await, "299700");
+}
+
+#[tokio::test]
+async fn a_join_of_slots_that_fits_no_shard_spills_at_the_gateway() {
+    let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB", "--set", "sql.memory=32MiB"]);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE b (time int NOT NULL, device int, k int, p text)").await;
+    sql.run("SELECT create_hypertable('b', 'time', 'device', 4, chunk_time_interval => 1000000)").await;
+    sql.run("INSERT INTO b SELECT n, n % 10, n % 200000, md5(n::text) FROM generate_series(1, 400000) n").await;
+    let join = "SELECT count(x.p || y.p) FROM b x JOIN b y ON x.device = y.device AND x.k = y.k";
+    assert_eq!(sql.one(join).await, "800000");
+}
+
+#[tokio::test]
+async fn the_small_side_restricts_a_change_that_runs_at_the_gateway() {
+    let cluster = Cluster::start(1, 3);
+    let sql = cluster.connect().await;
+    create_fleet(&sql).await;
+    let merge = "MERGE INTO readings r USING (SELECT id FROM devices WHERE name = 'd77') d ON r.device = d.id \
+                 WHEN MATCHED THEN UPDATE SET power = -1";
+    let plan = plan(&sql, merge).await;
+    assert!(plan.contains("12 pruned"), "{plan}");
+    assert_eq!(sql.one("SELECT count(*), min(device), max(device) FROM readings WHERE power = -1").await, "192|77|77");
 }
 
 #[tokio::test]
