@@ -17,6 +17,7 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
+use crate::json::order::orders;
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::time::bucket::negate;
 use crate::time::dates::sum;
@@ -33,15 +34,18 @@ enum Kind {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct OrderedSet {
     kind: Kind,
+    /// Whether the values are of jsonb, which Arrow holds as texts.
+    is_json: bool,
     signature: Signature,
 }
 
 pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
-    let function = |kind| {
+    let function = |(kind, is_json)| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(OrderedSet { kind, signature }))
+        Arc::new(AggregateUDF::from(OrderedSet { kind, is_json, signature }))
     };
-    [Kind::Continuous, Kind::Discrete, Kind::Mode].into_iter().map(function).collect()
+    let plain = [Kind::Continuous, Kind::Discrete, Kind::Mode].map(|kind| (kind, false));
+    plain.into_iter().chain([(Kind::Discrete, true), (Kind::Mode, true)]).map(function).collect()
 }
 
 /// The type in which values are kept.
@@ -57,6 +61,8 @@ impl AggregateUDFImpl for OrderedSet {
     fn name(&self) -> &str {
         match self.kind {
             Kind::Continuous => "percentile_cont",
+            Kind::Discrete if self.is_json => "jsonb_percentile_disc",
+            Kind::Mode if self.is_json => "jsonb_mode",
             Kind::Discrete => "percentile_disc",
             Kind::Mode => "mode",
         }
@@ -129,7 +135,8 @@ impl AggregateUDFImpl for OrderedSet {
         };
         let is_descending = args.order_bys.first().is_some_and(|order| order.options.descending);
         let value_type = value.data_type().clone();
-        Ok(Box::new(Gathered { kind: self.kind, is_descending, value_type, values: Vec::new(), fraction }))
+        let Self { kind, is_json, .. } = *self;
+        Ok(Box::new(Gathered { kind, is_json, is_descending, value_type, values: Vec::new(), fraction }))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -145,6 +152,7 @@ impl AggregateUDFImpl for OrderedSet {
 #[derive(Debug)]
 struct Gathered {
     kind: Kind,
+    is_json: bool,
     is_descending: bool,
     value_type: DataType,
     /// The values without NULLs.
@@ -198,7 +206,29 @@ impl Gathered {
     fn sorted(&self) -> Result<ArrayRef> {
         let values = self.all()?;
         let options = SortOptions { descending: self.is_descending, nulls_first: false };
-        Ok(take(&values, &sort_to_indices(&compared(&values)?, Some(options), None)?, None)?)
+        Ok(take(&values, &sort_to_indices(&self.compared(&values)?, Some(options), None)?, None)?)
+    }
+
+    /// The values in the form in which they can be compared.
+    fn compared(&self, values: &ArrayRef) -> Result<ArrayRef> {
+        match values.data_type() {
+            _ if self.is_json => orders(&[Arc::clone(values)]),
+            DataType::Interval(_) => interval_keys(values),
+            &UNLIMITED => keys(values),
+            _ => Ok(Arc::clone(values)),
+        }
+    }
+
+    /// The most frequent value. Among equally frequent ones, the first in order.
+    fn mode(&self, sorted: &ArrayRef) -> Result<ScalarValue> {
+        if sorted.is_empty() {
+            return ScalarValue::try_from(&self.value_type);
+        }
+        let mut runs = arrow::compute::partition(&[self.compared(sorted)?])?.ranges();
+        // `max_by_key` returns the last of equal items, so the runs are reversed.
+        runs.reverse();
+        let longest = runs.into_iter().max_by_key(ExactSizeIterator::len).unwrap_or_default();
+        ScalarValue::try_from_array(sorted, longest.start)
     }
 }
 
@@ -234,7 +264,7 @@ impl Accumulator for Gathered {
             return ScalarValue::try_from_array(&percentiles(self.kind, &self.near(*fraction), &[Some(*fraction)])?, 0);
         }
         let sorted = self.sorted()?;
-        let Some(fraction) = &self.fraction else { return mode(&sorted, &self.value_type) };
+        let Some(fraction) = &self.fraction else { return self.mode(&sorted) };
         match fraction {
             ScalarValue::Float64(fraction) => {
                 ScalarValue::try_from_array(&percentiles(self.kind, &sorted, &[*fraction])?, 0)
@@ -257,27 +287,6 @@ impl Accumulator for Gathered {
     fn size(&self) -> usize {
         size_of_val(self) + self.values.iter().map(|values| values.get_array_memory_size()).sum::<usize>()
     }
-}
-
-/// The values in the form in which they can be compared.
-fn compared(values: &ArrayRef) -> Result<ArrayRef> {
-    match values.data_type() {
-        DataType::Interval(_) => interval_keys(values),
-        &UNLIMITED => keys(values),
-        _ => Ok(Arc::clone(values)),
-    }
-}
-
-/// The most frequent value. Among equally frequent ones, the first in order.
-fn mode(sorted: &ArrayRef, value_type: &DataType) -> Result<ScalarValue> {
-    if sorted.is_empty() {
-        return ScalarValue::try_from(value_type);
-    }
-    let mut runs = arrow::compute::partition(&[compared(sorted)?])?.ranges();
-    // `max_by_key` returns the last of equal items, so the runs are reversed.
-    runs.reverse();
-    let longest = runs.into_iter().max_by_key(ExactSizeIterator::len).unwrap_or_default();
-    ScalarValue::try_from_array(sorted, longest.start)
 }
 
 /// The values at the given fractions of the way from the first to the last value.
@@ -332,7 +341,7 @@ mod tests {
     fn gathered(kind: Kind, is_descending: bool, values: &[f64], fraction: Option<f64>) -> ScalarValue {
         let fraction = fraction.map(ScalarValue::from);
         let value_type = DataType::Float64;
-        let mut set = Gathered { kind, is_descending, value_type, values: Vec::new(), fraction };
+        let mut set = Gathered { kind, is_json: false, is_descending, value_type, values: Vec::new(), fraction };
         for value in values {
             set.update_batch(&[Arc::new(Float64Array::from(vec![Some(*value), None]))]).unwrap();
         }
@@ -366,7 +375,14 @@ mod tests {
         let set = |values: &[f64]| {
             let values: Vec<ArrayRef> = vec![Arc::new(Float64Array::from(values.to_vec()))];
             let fraction = Some(ScalarValue::Float64(None));
-            Gathered { kind: Kind::Discrete, is_descending: false, value_type: DataType::Float64, values, fraction }
+            Gathered {
+                kind: Kind::Discrete,
+                is_json: false,
+                is_descending: false,
+                value_type: DataType::Float64,
+                values,
+                fraction,
+            }
         };
         let mut merged = set(&[5.0]);
         for mut part in [set(&[]), set(&[1.0, 2.0])] {

@@ -8,7 +8,7 @@
 
 pub(crate) mod value;
 
-mod order;
+pub(crate) mod order;
 
 mod contain;
 mod edit;

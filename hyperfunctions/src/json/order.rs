@@ -30,7 +30,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     of_forms(&[("jsonb_order", ORDER)])
 }
 
-fn orders(columns: &[ArrayRef]) -> Result<ArrayRef> {
+pub(crate) fn orders(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let texts = texts_of(&columns[0]);
     let mut keys = BinaryBuilder::with_capacity(texts.len(), texts.value_data().len());
     let mut key = Vec::new();

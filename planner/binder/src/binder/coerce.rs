@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
@@ -212,12 +213,19 @@ fn known_field(field: &Field) -> Field {
 
 /// Values of char(n) are held without their padding, so a choice among them needs a length to be padded to.
 fn longest(values: &[&Expr]) -> Option<Typmod> {
-    let length = |value: &&Expr| match (&value.node, value.typmod) {
-        (Node::Literal(text), _) => u32::try_from(text.as_ref().map_or(0, |text| text.chars().count())).ok(),
+    values.iter().map(|value| length_of(value)).collect::<Option<Vec<_>>>()?.into_iter().max().map(Typmod::Length)
+}
+
+/// A stored definition spells its literals with their types, so a typed constant counts as its literal does.
+fn length_of(value: &Expr) -> Option<u32> {
+    match (&value.node, value.typmod) {
+        (Node::Literal(text), _) | (Node::Constant(ScalarValue::Utf8(text)), None) => {
+            u32::try_from(text.as_ref().map_or(0, |text| text.chars().count())).ok()
+        }
         (_, Some(Typmod::Length(length))) => Some(length),
-        _ => None,
-    };
-    values.iter().map(length).collect::<Option<Vec<_>>>()?.into_iter().max().map(Typmod::Length)
+        (Node::Cast(inner, _), None) if matches!(inner.node, Node::Literal(_)) => length_of(inner),
+        _ => value.is_null().then_some(0),
+    }
 }
 
 /// Whether an expression of the last of these nested queries is a bare NULL, also by way of its relations.

@@ -91,7 +91,8 @@ impl Lowering<'_> {
                 }
                 (values[0], clauses) = self.ranked(values[0].clone(), of, clauses)?;
                 let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
-                let picked = self.emit(sink, name, values, &clauses)?;
+                let name = if *of == Type::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
+                let picked = self.emit(sink, &name, values, &clauses)?;
                 self.labels(picked, &aggregate.result)?
             }
             Implementation::Kernel(name) if ENDS.contains(&name) => {

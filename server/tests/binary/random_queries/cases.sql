@@ -90,3 +90,5 @@ SELECT (SELECT k FROM unnest(r0.r) u (k) ORDER BY 1 LIMIT 1) FROM e r0 LEFT JOIN
 SELECT count(*) FROM m, LATERAL (SELECT 0 FROM (SELECT c.d FROM c, e WHERE (m.v, 2.0) = (e.k, c.n)) r2) r1;
 SELECT ok FROM c WHERE ok = ANY (SELECT DISTINCT ok FROM c WHERE w > 2 AND EXISTS (SELECT 1 FROM a HAVING NOT 2 < 1));
 SELECT s FROM x WHERE s IN (SELECT s FROM x WHERE EXISTS (SELECT max(ip) FROM x HAVING 2 > 0 UNION SELECT ip FROM x));
+SELECT mode() WITHIN GROUP (ORDER BY j), mode() WITHIN GROUP (ORDER BY j DESC), percentile_disc(ARRAY[0, 0.3, 0.6, 1]) WITHIN GROUP (ORDER BY j) FROM (VALUES ('10'::jsonb), ('9'), ('"z"'), ('null'), ('[1]'), ('true'), ('{}')) q (j);
+SELECT greatest(NULL::bpchar, p), coalesce(p, 'a'::bpchar) FROM e WHERE p IS NOT NULL;
