@@ -103,14 +103,14 @@ impl Groups {
         let column = |expr: &Arc<dyn PhysicalExpr>| expr.evaluate(batch)?.into_array(batch.num_rows());
         let keys = self.keys.iter().map(column).collect::<Result<Vec<_>>>()?;
         let Some((mut groups, count)) = combinations(&keys) else { return Ok(false) };
-        let mut rows = vec![u32::MAX; count];
-        groups.iter().zip(0..).for_each(|(combination, row)| rows[*combination] = row);
-        let (used, mut found) =
-            (UInt32Array::from_iter_values(rows.iter().copied().filter(|row| *row != u32::MAX)), Vec::new());
-        self.values.intern(&take_arrays(&keys, &used, None)?, &mut found)?;
-        let mut found = found.into_iter();
-        let group_of: Vec<usize> =
-            rows.iter().map(|row| if *row == u32::MAX { 0 } else { found.next().unwrap_or(0) }).collect();
+        let mut firsts = vec![u32::MAX; count];
+        groups.iter().enumerate().rev().for_each(|(row, combination)| firsts[*combination] = row as u32);
+        firsts.retain(|row| *row != u32::MAX);
+        // DataFusion's accumulators note each row in a bitmap, unless new groups come in the order of their numbers.
+        firsts.sort_unstable();
+        let (firsts, mut found, mut group_of) = (UInt32Array::from(firsts), Vec::new(), vec![0; count]);
+        self.values.intern(&take_arrays(&keys, &firsts, None)?, &mut found)?;
+        firsts.values().iter().zip(found).for_each(|(row, group)| group_of[groups[*row as usize]] = group);
         groups.iter_mut().for_each(|group| *group = group_of[*group]);
         for function in &mut self.functions {
             let filter = function.filter.as_ref().map(column).transpose()?;
@@ -153,6 +153,15 @@ fn combinations(keys: &[ArrayRef]) -> Option<(Vec<usize>, usize)> {
 
 fn number_texts(texts: &StringArray, combined: &mut [usize], step: usize) -> Option<usize> {
     let (offsets, bytes) = (texts.value_offsets(), texts.value_data());
+    if let Some(length) = common_length(texts) {
+        let bytes = &bytes[offsets[0] as usize..][..length * texts.len()];
+        // Each text equals the one before it, as the columns of a series do.
+        if bytes[length..] == bytes[..bytes.len() - length] {
+            return Some(1);
+        } else if length == 1 {
+            return Some(number_bytes(bytes, combined, step));
+        }
+    }
     let text = |row: usize| &bytes[offsets[row] as usize..offsets[row + 1] as usize];
     // A word has a text of up to seven bytes whole, below its length. Longer texts give their ends.
     let word = |row: usize| {
@@ -166,6 +175,27 @@ fn number_texts(texts: &StringArray, combined: &mut [usize], step: usize) -> Opt
         first & ((1 << (8 * length)) - 1) | (length as u64) << 56
     };
     number(texts, combined, step, word, |word, one, other| word >> 63 == 0 || text(one) == text(other))
+}
+
+/// The length that all texts have, if there are any and none is NULL.
+fn common_length(texts: &StringArray) -> Option<usize> {
+    let offsets = texts.value_offsets();
+    let length = offsets.get(1)? - offsets[0];
+    // A loop without an early end compares several lengths at once.
+    let differences = offsets.iter().zip(&offsets[1..]).fold(0, |found, (start, end)| found | (end - start) ^ length);
+    (differences == 0 && texts.null_count() == 0).then_some(length as usize)
+}
+
+fn number_bytes(bytes: &[u8], combined: &mut [usize], step: usize) -> usize {
+    let (mut is_used, mut count) = ([false; 256], 0);
+    bytes.iter().for_each(|byte| is_used[usize::from(*byte)] = true);
+    let steps = is_used.map(|is_used| {
+        let number = count;
+        count += usize::from(is_used);
+        number * step
+    });
+    combined.iter_mut().zip(bytes).for_each(|(combined, byte)| *combined += steps[usize::from(*byte)]);
+    count
 }
 
 fn number_words(column: &ArrayRef, combined: &mut [usize], step: usize) -> Option<usize> {
@@ -240,6 +270,19 @@ mod tests {
         for (one, other) in (5..200).flat_map(|one| (5..200).map(move |other| (one, other))) {
             let is_equal = (text(one), small(one)) == (text(other), small(other));
             assert_eq!(numbers[one - 5] == numbers[other - 5], is_equal, "{one} {other}");
+        }
+    }
+
+    #[test]
+    fn texts_of_one_length_are_numbered_alike() {
+        let column = |text: fn(usize) -> &'static str| -> ArrayRef {
+            Arc::new(StringArray::from_iter_values((0..40).map(text)).slice(3, 36))
+        };
+        let (flags, same) = (column(|row| ["A", "N", "R"][row % 3]), column(|_| "north"));
+        let pairs = column(|row| ["aa", "ab"][row % 2]);
+        let (numbers, _) = combinations(&[pairs, same, column(|_| ""), flags]).unwrap();
+        for (one, other) in (0..36).flat_map(|one| (0..36).map(move |other| (one, other))) {
+            assert_eq!(numbers[one] == numbers[other], one % 6 == other % 6, "{one} {other}");
         }
     }
 

@@ -4,7 +4,7 @@
 use std::mem::size_of_val;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array};
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType, Decimal128Type, Decimal256Type, i256};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
@@ -15,6 +15,8 @@ use crate::failures::refusal;
 
 /// Most digits with which ten billion values can be added in 128 bits.
 const NARROW_DIGITS_MAX: u8 = 28;
+/// Rows of a batch for each group from which they are first added in 128 bits. With fewer, that saves no work.
+const ROWS_PER_GROUP_MIN: usize = 8;
 
 /// The type in which a sum is kept; `None` if 128 bits always suffice.
 pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
@@ -30,6 +32,18 @@ pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
 fn widened(values: &ArrayRef, wide: &DataType) -> ArrayRef {
     let Some(narrow) = values.as_primitive_opt::<Decimal128Type>() else { return Arc::clone(values) };
     Arc::new(narrow.unary::<_, Decimal256Type>(i256::from_i128).with_data_type(wide.clone()))
+}
+
+/// The sum of each group within a batch, or NULL for a group without rows. `None` if a value is NULL, or 128 bits do
+/// not suffice.
+fn narrow_sums(values: &ArrayRef, groups: &[usize], group_count: usize) -> Option<ArrayRef> {
+    let values = values.as_primitive_opt::<Decimal128Type>().filter(|of| of.null_count() == 0)?;
+    let (mut sums, mut has_rows) = (vec![0_i128; group_count], vec![false; group_count]);
+    for (value, group) in values.values().iter().zip(groups) {
+        sums[*group] = sums[*group].checked_add(*value)?;
+        has_rows[*group] = true;
+    }
+    Some(Arc::new(Decimal128Array::new(sums.into(), Some(has_rows.into()))))
 }
 
 fn narrowed(sum: i256) -> Result<i128> {
@@ -54,6 +68,11 @@ impl WideSum {
 
     /// Sum and number of the values that are not NULL.
     fn of(&self, values: &[ArrayRef]) -> Result<(i256, u64)> {
+        if let Some(narrow) = values[0].as_primitive_opt::<Decimal128Type>().filter(|of| of.null_count() == 0)
+            && let Some(sum) = narrow.values().iter().try_fold(0_i128, |sum, value| sum.checked_add(*value))
+        {
+            return Ok((i256::from_i128(sum), narrow.len() as u64));
+        }
         let values = widened(&values[0], &self.wide);
         let values = values.as_primitive::<Decimal256Type>();
         let sum = values.iter().flatten().fold(i256::ZERO, i256::wrapping_add);
@@ -126,6 +145,11 @@ impl GroupsAccumulator for WideSums {
         filter: Option<&BooleanArray>,
         total_num_groups: usize,
     ) -> Result<()> {
+        let is_worth_it = filter.is_none() && total_num_groups * ROWS_PER_GROUP_MIN <= group_indices.len();
+        if let Some(sums) = is_worth_it.then(|| narrow_sums(&values[0], group_indices, total_num_groups)).flatten() {
+            let groups: Vec<usize> = (0..total_num_groups).collect();
+            return self.inner.update_batch(&self.widened(&[sums])?, &groups, None, total_num_groups);
+        }
         let values = self.widened(values)?;
         self.inner.update_batch(&values, group_indices, filter, total_num_groups)
     }
@@ -155,8 +179,6 @@ impl GroupsAccumulator for WideSums {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::Decimal128Array;
-
     use super::*;
 
     #[test]
@@ -186,5 +208,13 @@ mod tests {
         let sums = merged.evaluate(EmitTo::All).unwrap();
         let sums: Vec<_> = sums.as_primitive::<Decimal128Type>().iter().collect();
         assert_eq!(sums, [Some(most), None]);
+
+        // Batches with many rows for each group are added in 128 bits first, unless they overflow.
+        let mut groups = WideSums::new(narrow.clone(), wide_type(&narrow).unwrap());
+        for value in [most, 2, -most] {
+            groups.update_batch(&column(&[Some(value); 32]), &[1; 32], None, 2).unwrap();
+        }
+        let sums = groups.evaluate(EmitTo::All).unwrap();
+        assert_eq!(sums.as_primitive::<Decimal128Type>().iter().collect::<Vec<_>>(), [None, Some(64)]);
     }
 }

@@ -47,7 +47,9 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             let (low, high) = ends(bound, |value| if let Value::Decimal(value) = value { Some(*value) } else { None })?;
             let (low, high) = (low.unwrap_or(i128::MIN), high.unwrap_or(i128::MAX));
             let values = array.as_primitive_opt::<Decimal128Type>()?.values();
-            (bits_of(values, |value| (low <= value) & (value <= high)), true)
+            // A value below the range wraps around, so one comparison tests both ends.
+            let span = high.abs_diff(low);
+            (bits_of(values, |value| (low <= high) & (value.wrapping_sub(low) as u128 <= span)), true)
         }
         SqlType::Text | SqlType::Varchar(_) => {
             let strings = array.as_string_opt::<i32>()?;

@@ -127,7 +127,15 @@ fn double(value: f64, field: &mut [u8; SHORT_BYTES]) -> Option<usize> {
         return Some(number(whole, field));
     }
     let decimal = float::as_decimal(value)?;
-    Some(sized(field, |out| float::write_decimal(decimal, out)))
+    if decimal.is_negative {
+        return Some(sized(field, |out| float::write_decimal(decimal, out)));
+    }
+    // All digits are copied, since a copy of a fixed size needs no call. The next field overwrites the zeros.
+    let (point, (digits, count)) = (number(decimal.whole, field), decimal.fraction_digits());
+    field[point] = b'.';
+    field[point + 1..][..digits.len()].copy_from_slice(&digits);
+    field[3] += 1 + count as u8;
+    Some(point + 1 + count)
 }
 
 /// Writes the text in `data[from..to]`.
@@ -173,7 +181,7 @@ fn sized(field: &mut [u8; SHORT_BYTES], write: impl FnOnce(&mut &mut [u8])) -> u
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, TimestampMicrosecondArray};
+    use arrow::array::{ArrayRef, Float64Array, TimestampMicrosecondArray};
     use bytes::BytesMut;
     use meridian_proto::SqlType;
     use rand::{Rng, SeedableRng};
@@ -181,6 +189,19 @@ mod tests {
     use super::*;
     use crate::Format;
     use crate::TimeZone;
+
+    #[test]
+    fn short_decimals_have_the_digits_that_rust_writes() {
+        let wholes = [0.0, 7.0, -7.0, 999.0, 1000.0, 99_999_999_999.0];
+        let texts = wholes.into_iter().flat_map(|whole| (0..10_000).map(move |part| format!("{whole}.{part:04}")));
+        let values: Vec<f64> = texts.map(|text| text.parse().unwrap()).collect();
+        let array: ArrayRef = Arc::new(Float64Array::from(values.clone()));
+        let (encoder, mut short) = (Encoder::new(&SqlType::Float8, &array, &Format::default()), [0; SHORT_BYTES]);
+        for (row, value) in values.iter().enumerate() {
+            let (length, text) = (encoder.short_text_field(row, &mut short).unwrap(), value.to_string());
+            assert_eq!(short[..length], [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat(), "{text}");
+        }
+    }
 
     #[test]
     fn times_of_one_hour_are_fields_as_each_by_itself() {

@@ -205,22 +205,33 @@ pub(crate) fn write_f32(value: f32, extra_float_digits: i32, out: &mut BytesMut)
 const DECIMALS_MAX: f64 = 1e15;
 /// Number of digits after the point in a [`Decimal`].
 const FRACTION_DIGITS: usize = 4;
-const FRACTION: u64 = 10_u64.pow(FRACTION_DIGITS as u32);
+const FRACTION: i64 = 10_i64.pow(FRACTION_DIGITS as u32);
 
 /// The value as an integer, if it is whole and short enough to be written without an exponent. Not for -0, whose sign
 /// would be lost.
 #[inline]
 pub(crate) fn as_integer(value: f64) -> Option<i64> {
-    let whole = value as i64;
-    ((whole as f64).to_bits() == value.to_bits() && value.abs() < DECIMALS_MAX).then_some(whole)
+    let (whole, rounded) = nearest(value);
+    (rounded.to_bits() == value.to_bits() && value.abs() < DECIMALS_MAX).then_some(whole)
+}
+
+/// The nearest integer to a value below 2^51, in both forms. A cast would take several steps, since it saturates.
+#[inline]
+fn nearest(value: f64) -> (i64, f64) {
+    // The doubles around this one are exactly the integers.
+    const MIDDLE: f64 = (3_u64 << 51) as f64;
+    let sum = value + MIDDLE;
+    (sum.to_bits().wrapping_sub(MIDDLE.to_bits()) as i64, sum - MIDDLE)
 }
 
 /// A decimal with a few digits after the point, of which at least one is not 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Decimal {
-    is_negative: bool,
-    /// The value in units of the last digit.
-    size: u64,
+    pub is_negative: bool,
+    /// The size of the part before the point.
+    pub whole: i64,
+    /// The part after the point, in units of the last digit.
+    fraction: u16,
 }
 
 /// The decimal that is read back as this double, if there is one with at most 15 digits, [`FRACTION_DIGITS`] of them
@@ -228,10 +239,22 @@ pub(crate) struct Decimal {
 #[inline]
 pub(crate) fn as_decimal(value: f64) -> Option<Decimal> {
     let scaled = value.abs() * FRACTION as f64;
-    let size = (scaled + 0.5) as u64;
-    let is_exact =
-        scaled < DECIMALS_MAX && !size.is_multiple_of(FRACTION) && size as f64 / FRACTION as f64 == value.abs();
-    is_exact.then_some(Decimal { is_negative: value < 0.0, size })
+    let (size, rounded) = nearest(scaled);
+    let is_exact = scaled < DECIMALS_MAX && size % FRACTION != 0 && rounded / FRACTION as f64 == value.abs();
+    is_exact.then_some(Decimal { is_negative: value < 0.0, whole: size / FRACTION, fraction: (size % FRACTION) as u16 })
+}
+
+impl Decimal {
+    /// The digits after the point, and their number without the zeros at the end.
+    #[inline]
+    pub(crate) fn fraction_digits(self) -> ([u8; FRACTION_DIGITS], usize) {
+        // Both halves of the word are divided at once: below 100, n * 103 / 1024 is n / 10.
+        let pairs = u32::from(self.fraction / 100) | u32::from(self.fraction % 100) << 16;
+        let tens = ((pairs * 103) >> 10) & 0x000f_000f;
+        let digits = tens | (pairs - tens * 10) << 8;
+        let zeros = digits.leading_zeros() as usize / 8;
+        ((digits | u32::from_ne_bytes([b'0'; FRACTION_DIGITS])).to_le_bytes(), FRACTION_DIGITS - zeros)
+    }
 }
 
 #[inline]
@@ -239,17 +262,10 @@ pub(crate) fn write_decimal(decimal: Decimal, out: &mut impl BufMut) {
     if decimal.is_negative {
         out.put_u8(b'-');
     }
-    integer::write_u64(decimal.size / FRACTION, out);
-    let fraction = (decimal.size % FRACTION) as u32;
-    let mut digits = [b'.'; 1 + FRACTION_DIGITS];
-    let mut end = 1 + FRACTION_DIGITS;
-    for (place, digit) in digits[1..].iter_mut().enumerate() {
-        *digit = b'0' + (fraction / 10_u32.pow((FRACTION_DIGITS - 1 - place) as u32) % 10) as u8;
-    }
-    while digits[end - 1] == b'0' {
-        end -= 1;
-    }
-    out.put_slice(&digits[..end]);
+    integer::write(decimal.whole, out);
+    let (digits, count) = decimal.fraction_digits();
+    out.put_u8(b'.');
+    out.put_slice(&digits[..count]);
 }
 
 fn special(value: f64) -> Option<&'static [u8]> {
