@@ -52,6 +52,7 @@ mod migrations;
 mod numerics;
 mod older_catalog;
 mod packages;
+mod pages;
 mod peers;
 mod placement;
 mod plan_cache;
