@@ -9,7 +9,8 @@
 //! continue by spilling after each batch. With very many operators the pool is then exceeded, rather than any of them
 //! failing.
 //!
-//! A sort cannot spill without memory to merge its runs, so each sort's merge is guaranteed two of those least shares.
+//! Spilled rows are of no use without memory to merge them. So the merge of each sort, and each side of a join of
+//! series, is guaranteed two of those least shares.
 //!
 //! The memory of hash aggregates counts twice. They report memory only after they have used it, their buffers double
 //! when they grow, and they copy groups in order to spill or emit them.
@@ -22,8 +23,9 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool
 
 /// Part of the name that identifies a consumer as a hash aggregate.
 const HASH_AGGREGATE: &str = "HashAggregateStream";
-/// Start of the name that identifies a consumer as the merge of a sort's runs.
-const SORT_MERGE: &str = "ExternalSorterMerge";
+/// Starts of the names of the consumers that merge sorted rows.
+const MERGES: [&str; 2] = ["ExternalSorterMerge", SERIES_JOIN];
+pub(crate) const SERIES_JOIN: &str = "join of series";
 /// Operators that cannot spill are guaranteed 1 / this part of the pool.
 const OTHERS_PART: usize = 4;
 
@@ -108,7 +110,8 @@ impl MemoryPool for OperatorPool {
         } else {
             wanted <= free
                 || held.by_others + wanted <= self.bytes_max / OTHERS_PART
-                || consumer.name().starts_with(SORT_MERGE) && reservation.size() + wanted <= 2 * self.share_min
+                || MERGES.iter().any(|name| consumer.name().starts_with(name))
+                    && reservation.size() + wanted <= 2 * self.share_min
         };
         if !is_given {
             return Err(DataFusionError::ResourcesExhausted(format!(

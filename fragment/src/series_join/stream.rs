@@ -11,7 +11,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::row::{OwnedRow, Row};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::{JoinType, Result};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::TryStreamExt;
@@ -22,11 +22,14 @@ use super::joined_schema;
 use super::narrow::{Narrow, condition_of, with_condition};
 use super::sides::{InnerRows, OuterRows, Reader};
 use crate::leaf::{PART_BATCH_ROWS, context_of_part, pause};
+use crate::memory_pool::SERIES_JOIN;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// Most bytes of outer rows that are read before the inner scan begins. 32 MiB are 700,000 rows of four numbers.
 const AHEAD_BYTES_MAX: usize = 32 << 20;
+/// The outer rows that are read ahead take at most 1 / this part of the pool. The sorts below need the rest.
+const AHEAD_PART: usize = 8;
 /// Bytes of one inner series after which its rows without a partner are dropped.
 const SERIES_BYTES: usize = 2 << 20;
 /// Approximate size of a batch of pairs, which may repeat long texts.
@@ -96,7 +99,7 @@ impl Joining {
     ) -> Result<Self> {
         let filter_schema = joined_schema(&outer.schema(), &inner.schema(), on.kind).project(&on.filter_columns)?;
         let reader = Reader::try_new(on, &outer.schema())?;
-        let memory = MemoryConsumer::new("join of series").register(context.memory_pool());
+        let memory = MemoryConsumer::new(SERIES_JOIN).register(context.memory_pool());
         let inner_plan = Some((Arc::clone(inner), narrow));
         let inner = Inner {
             input: None,
@@ -115,7 +118,11 @@ impl Joining {
 
     pub(super) async fn next(&mut self) -> Result<Option<RecordBatch>> {
         if let Some((plan, narrow)) = self.inner_plan.take() {
-            self.outer.read_ahead(&self.reader).await?;
+            let bytes_max = match self.context.memory_pool().memory_limit() {
+                MemoryLimit::Finite(bytes) => AHEAD_BYTES_MAX.min(bytes / AHEAD_PART),
+                _ => AHEAD_BYTES_MAX,
+            };
+            self.outer.read_ahead(&self.reader, bytes_max).await?;
             if !self.outer.batches.is_empty() {
                 self.inner.input = Some(self.begin_inner(&plan, narrow)?);
             }
@@ -228,10 +235,10 @@ impl Joining {
 }
 
 impl Outer {
-    async fn read_ahead(&mut self, reader: &Reader) -> Result<()> {
+    async fn read_ahead(&mut self, reader: &Reader, bytes_max: usize) -> Result<()> {
         while self.read(reader).await? {
             let bytes = self.batches.back().map_or(0, |rows| rows.bytes);
-            if self.memory.try_grow(bytes).is_err() || self.memory.size() > AHEAD_BYTES_MAX {
+            if self.memory.try_grow(bytes).is_err() || self.memory.size() > bytes_max {
                 break;
             }
         }

@@ -222,7 +222,7 @@ async fn networks_ranges_rows_and_locks_are_explained_in_sql() {
         ("(VERBOSE) SELECT ROW(k, k + 1) FROM h", "ROW(h.k"),
         ("(ANALYZE, COSTS OFF, TIMING OFF) SELECT k FROM h FOR UPDATE", "LockRows (actual rows=1 "),
         ("SELECT k FROM h FOR SHARE SKIP LOCKED", "LockRows"),
-        (merge, "Placement: access node, since"),
+        (merge, "Placement: shards, since"),
     ] {
         let plan = explain(&sql, statement).await;
         assert!(plan.contains(expected), "{statement}:\n{plan}");

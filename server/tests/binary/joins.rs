@@ -116,10 +116,24 @@ async fn a_join_of_slots_that_fits_no_shard_spills_at_the_gateway() {
 }
 
 #[tokio::test]
+async fn a_change_takes_smaller_portions_while_its_join_holds_the_memory() {
+    let node = Node::start_with(&["--set", "sql.memory=32MiB"]);
+    let sql = node.connect().await;
+    for table in ["a", "b"] {
+        sql.run(&format!("CREATE TABLE {table} (k int, note text)")).await;
+        let note = format!("repeat(md5('{table}' || n), 4)");
+        sql.run(&format!("INSERT INTO {table} SELECT n, {note} FROM generate_series(1, 120000) n")).await;
+    }
+    sql.run("UPDATE a SET note = b.note FROM b WHERE a.k = b.k").await;
+    assert_eq!(sql.one("SELECT count(*) FROM a WHERE note = repeat(md5('b' || k), 4)").await, "120000");
+}
+
+#[tokio::test]
 async fn the_small_side_restricts_a_change_that_runs_at_the_gateway() {
     let cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;
     create_fleet(&sql).await;
+    sql.run("ALTER TABLE readings ADD PRIMARY KEY (device, time)").await;
     let merge = "MERGE INTO readings r USING (SELECT id FROM devices WHERE name = 'd77') d ON r.device = d.id \
                  WHEN MATCHED THEN UPDATE SET power = -1";
     let plan = plan(&sql, merge).await;

@@ -326,12 +326,13 @@ impl Session {
 }
 
 impl Search {
-    /// Reads rows until they have this size, or the query ends.
+    /// Reads rows until they have this size, the memory is used up, or the query ends. `usize::MAX` asks for all.
     pub(crate) async fn next_portion(&mut self, bytes_max: usize) -> Result<Changed, SqlError> {
         let (mut gone, mut written) = (Vec::new(), Vec::new());
         let width = self.table.schema.columns.len();
         self.memory.free();
-        while self.memory.size() < bytes_max {
+        let mut has_room = true;
+        while has_room && self.memory.size() < bytes_max {
             let Some(batch) = self.rows.try_next().await? else {
                 self.is_done = true;
                 break;
@@ -340,7 +341,14 @@ impl Search {
             if let Some(replaced) = &self.replaced {
                 batch = replaced.skip(&self.table, &batch)?;
             }
-            self.memory.try_grow(batch_bytes(&batch))?;
+            match self.memory.try_grow(batch_bytes(&batch)) {
+                // A join may hold most of the memory. The rows so far then make a smaller portion.
+                Err(_) if bytes_max < usize::MAX => {
+                    self.memory.grow(batch_bytes(&batch));
+                    has_room = false;
+                }
+                grown => grown?,
+            }
             gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
             written.push(self.written_rows(&batch)?);
         }
