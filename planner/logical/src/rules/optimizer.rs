@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
+use datafusion::optimizer::eliminate_join::EliminateJoin;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
@@ -15,6 +16,7 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
+use meridian_fragment::PlanWalk;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 
@@ -32,8 +34,12 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 pub type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
-    let ours: [Rule; 3] =
-        [Arc::new(LimitPushDown::default()), Arc::new(FilterPushDown::default()), Arc::new(StrictKeys::default())];
+    let ours: [Rule; 4] = [
+        Arc::new(JoinElimination::default()),
+        Arc::new(LimitPushDown::default()),
+        Arc::new(FilterPushDown::default()),
+        Arc::new(StrictKeys::default()),
+    ];
     let mut rules = Vec::new();
     for rule in Optimizer::new().rules {
         rules.extend(guard_of(rule.name()));
@@ -52,6 +58,25 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     rules[place] = joins;
     rules.push(Arc::new(ShowLists));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
+}
+
+/// DataFusion's rule, once no LATERAL subquery is left. It does not see the columns that such a subquery reads, and
+/// would drop their side of a join.
+#[derive(Debug, Default)]
+struct JoinElimination(EliminateJoin);
+
+impl OptimizerRule for JoinElimination {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let search = plan.apply_nested(|node| {
+            let is_lateral = node.inputs().into_iter().any(|input| matches!(input, LogicalPlan::Subquery(_)));
+            Ok(if is_lateral { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+        })?;
+        if search == TreeNodeRecursion::Stop { Ok(Transformed::no(plan)) } else { self.0.rewrite(plan, config) }
+    }
 }
 
 /// DataFusion's rule, except for sorts whose keys it would expand without bounds in search of a join.

@@ -92,3 +92,4 @@ SELECT ok FROM c WHERE ok = ANY (SELECT DISTINCT ok FROM c WHERE w > 2 AND EXIST
 SELECT s FROM x WHERE s IN (SELECT s FROM x WHERE EXISTS (SELECT max(ip) FROM x HAVING 2 > 0 UNION SELECT ip FROM x));
 SELECT mode() WITHIN GROUP (ORDER BY j), mode() WITHIN GROUP (ORDER BY j DESC), percentile_disc(ARRAY[0, 0.3, 0.6, 1]) WITHIN GROUP (ORDER BY j) FROM (VALUES ('10'::jsonb), ('9'), ('"z"'), ('null'), ('[1]'), ('true'), ('{}')) q (j);
 SELECT greatest(NULL::bpchar, p), coalesce(p, 'a'::bpchar) FROM e WHERE p IS NOT NULL;
+SELECT count(DISTINCT e.k) FROM c RIGHT JOIN e USING (k) CROSS JOIN LATERAL (SELECT a.n FROM a WHERE c.k = 1) r;

@@ -58,10 +58,11 @@ pub fn of(kind: Kind) -> &'static [(&'static str, &'static [Kind])] {
             ("(# && '10.1.0.0/16')", &[Inet]),
             ("isempty(#)", &[DateRange]),
             ("upper_inf(#)", &[TimeRange]),
-            ("(# = ANY (#))", &[Int, Ints]),
+            // Without COALESCE, PostgreSQL 15 gives false for an empty array where an outer join has no row.
+            ("coalesce(# = ANY (#))", &[Int, Ints]),
             ("(# <> ALL (#))", &[Big, Ints]),
             ("(# = ANY ('{1,2,NULL}'))", &[Int]),
-            ("(# = ANY (#))", &[Mood, Moods]),
+            ("coalesce(# = ANY (#))", &[Mood, Moods]),
             ("(# > 'sad')", &[Mood]),
             ("(# @> '{1}')", &[Ints]),
             ("(# LIKE 'a%')", &[Label]),
