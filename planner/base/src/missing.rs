@@ -100,6 +100,17 @@ pub fn is_missing(name: &str) -> Option<SqlError> {
     })
 }
 
+/// Types of PostgreSQL 15 that no value can have here.
+const TYPES: &str = "bit box circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 \
+    money nummultirange path pg_lsn point polygon tsmultirange tsquery tstzmultirange tsvector varbit xml";
+
+/// The error for a type that Meridian lacks; `None` if PostgreSQL lacks it too. The name may have a length.
+pub fn missing_type(name: &str) -> Option<SqlError> {
+    let name = name.to_ascii_lowercase();
+    let word = name.strip_prefix("pg_catalog.").unwrap_or(&name).split([' ', '(']).next()?;
+    TYPES.split(' ').any(|known| known == word).then(|| SqlError::unsupported(format!("type {word} is not supported")))
+}
+
 pub fn unknown_type(name: &str) -> SqlError {
     let name = name.to_ascii_lowercase();
     SqlError::new(UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.trim_matches('"')))

@@ -57,6 +57,14 @@ pub fn print(query: &Query, style: Style, naming: Option<Naming<'_>>) -> String 
     Printer::new(query, style, naming).query(query)
 }
 
+/// The first target of a query over given rows, with all its conversions and with bare names of columns.
+#[must_use]
+pub fn print_value(query: &Query) -> String {
+    let mut printer = Printer::new(query, Style::Typed, None);
+    printer.enter(query);
+    query.targets.first().map(|value| printer.expr(value)).unwrap_or_default()
+}
+
 /// The columns that a query names, with their tables and views. As in PostgreSQL, a whole row names none.
 #[must_use]
 pub fn used_columns(query: &Query) -> HashSet<(Name, String)> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::missing::unknown_type;
+use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_planner_binder::types::{DomainType, Domains};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_proto::SqlType;
@@ -19,10 +19,8 @@ use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
-/// Types of PostgreSQL that no column can have.
-const MISSING_TYPES: &str = "box circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr \
-    macaddr8 money nummultirange oid path pg_lsn point polygon regproc regtype tid tsmultirange \
-    tstzmultirange xid xml";
+/// Types that values can have, but no column.
+const UNSTORED_TYPES: &str = "oid regproc regtype tid xid";
 
 impl StatementCatalog {
     pub fn schema(&self, name: &str) -> Option<Arc<Object>> {
@@ -107,7 +105,7 @@ impl StatementCatalog {
                 .with_hint("Create a composite type."));
             }
             _ if name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
-                && MISSING_TYPES.split(' ').any(|of| of == name.name) =>
+                && (UNSTORED_TYPES.split(' ').any(|of| of == name.name) || missing_type(&name.name).is_some()) =>
             {
                 return Err(SqlError::unsupported(format!("type {} is not supported for columns", name.name)));
             }

@@ -15,6 +15,7 @@ use meridian_planner_syntax::name::Name;
 use meridian_proto::modifier::DOMAIN_KEY;
 
 use crate::lower::{Statement, derive};
+use crate::relations::NAME_KEY;
 use crate::relations::{Facts, Relations};
 
 pub(crate) struct Names<'a> {
@@ -55,7 +56,11 @@ impl<'a> Names<'a> {
             return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), catalog }));
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
-        let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
+        let column = |field: &FieldRef| {
+            let name = field.metadata().get(NAME_KEY).unwrap_or(field.name()).clone();
+            Field { name, ..self.field(field) }
+        };
+        let columns = provider.schema().fields().iter().map(column).collect();
         let domain_of = |field: &FieldRef| field.metadata().get(DOMAIN_KEY)?.parse().ok();
         let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);

@@ -13,6 +13,9 @@ use meridian_proto::object::View;
 
 use crate::functions::identifiers::Objects;
 
+/// Key of a field's metadata for the name of its column, where that is not unique. DataFusion needs unique names.
+pub const NAME_KEY: &str = "meridian.name";
+
 /// Looks up tables and functions for a statement.
 pub trait Relations: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.

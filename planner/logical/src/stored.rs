@@ -38,11 +38,7 @@ impl Planning<'_> {
     /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table. That of a key or a
     /// generated column must not depend on the session.
     pub fn value_with_fixed_times(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
-        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
-        let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
-        let columns = self.fields_of(to);
-        let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
-        let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
+        let query = self.bind_value(text, table, to)?;
         let refusal = match to.clause {
             Clause::Generation => Some("generation expression is not immutable"),
             Clause::IndexExpression => Some("functions in index expression must be marked IMMUTABLE"),
@@ -54,5 +50,21 @@ impl Planning<'_> {
             return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
         }
         replace_literals(text, &time_constants(&query))
+    }
+
+    /// An expression over the rows of a table, as the one target of a query.
+    pub fn bind_value(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<Query, SqlError> {
+        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
+        let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
+        let columns = self.fields_of(to);
+        let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
+        interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))
+    }
+
+    /// Like [`Self::query_with_fixed_times`], for the default of a parameter.
+    pub fn default_with_fixed_times(&self, text: &str, type_name: &str) -> Result<String, SqlError> {
+        let (before, after) = ("SELECT CAST(", format!("\n AS {type_name})"));
+        let fixed = self.query_with_fixed_times(&format!("{before}{text}{after}"))?;
+        Ok(fixed[before.len()..fixed.len() - after.len()].to_owned())
     }
 }

@@ -14,6 +14,7 @@ mod distributed;
 mod invoke;
 mod reach;
 mod triggers;
+mod overloads;
 mod dependents;
 mod define;
 mod define_trigger;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, TimezoneInfo};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::missing::unknown_type;
+use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
 use meridian_proto::packed::Packed;
@@ -65,7 +65,10 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
             element => SqlType::Array(Box::new(element)),
         },
         DataType::Custom(name, arguments) => custom(&name.to_string(), arguments)?,
-        other => return Err(unknown_type(&other.to_string())),
+        other => {
+            let name = other.to_string();
+            return Err(missing_type(&name).unwrap_or_else(|| unknown_type(&name)));
+        }
     })
 }
 

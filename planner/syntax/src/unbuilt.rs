@@ -22,6 +22,22 @@ const OBJECTS: [&str; 12] = [
     "transform",
 ];
 
+/// Phrases with a grammar of their own. The parser fails within them, or at most three tokens after their start.
+const PHRASES: [(&[&str], &str); 12] = [
+    (&["rows", "from"], "ROWS FROM"),
+    (&["collation", "for"], "COLLATION FOR"),
+    (&["national", "character"], "NATIONAL CHARACTER"),
+    (&["national", "char"], "NATIONAL CHAR"),
+    (&["xmlelement"], "XML"),
+    (&["xmlexists"], "XML"),
+    (&["xmlforest"], "XML"),
+    (&["xmlparse"], "XML"),
+    (&["xmlpi"], "XML"),
+    (&["xmlroot"], "XML"),
+    (&["xmlserialize"], "XML"),
+    (&["xmltable"], "XML"),
+];
+
 /// The form that begins at the token where the parser has failed.
 pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String> {
     let before = |back: usize| at.checked_sub(back).map_or(Keyword::NoKeyword, |at| keyword(&tokens[at]));
@@ -33,6 +49,11 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         let rest = [("event", " TRIGGER"), ("recursive", " VIEW"), ("text", " SEARCH")];
         let rest = rest.into_iter().find(|(first, _)| *first == object).map_or("", |(_, rest)| rest);
         return Some(format!("CREATE {}{rest}", object.to_ascii_uppercase()));
+    }
+    let begins_at = |start: usize, words: &[&str]| (start..).zip(words).all(|(at, word)| is_word(tokens, at, word));
+    let is_near = |words| (at.saturating_sub(3)..=at).any(|start| begins_at(start, words));
+    if let Some((_, form)) = PHRASES.into_iter().find(|(words, _)| is_near(words)) {
+        return Some(form.to_owned());
     }
     let is_after_cte = is_after(&Token::RParen) && has(Keyword::RECURSIVE);
     let is_listed = |token: &&TokenWithSpan| matches!(token.token, Token::Word(_) | Token::Comma | Token::Period);

@@ -52,17 +52,22 @@ impl Binder<'_> {
     /// The values that an item of a row or a select list stands for. `t.*` has several.
     pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<Expr>> {
         match item {
-            ast::Expr::QualifiedWildcard(name, _) => {
-                Ok(self.wildcard(name)?.into_iter().filter(|(name, _)| !is_added(name)).map(|(_, of)| of).collect())
-            }
+            ast::Expr::QualifiedWildcard(name, _) => self.fields_of_star(name),
             other => Ok(vec![self.expr(other)?]),
         }
+    }
+
+    /// The values of `t.*` within a row, without the columns that a change has added to its table.
+    pub(super) fn fields_of_star(&mut self, name: &ast::ObjectName) -> Result<Vec<Expr>> {
+        Ok(self.wildcard(name)?.into_iter().filter(|(name, _)| !is_added(name)).map(|(_, of)| of).collect())
     }
 
     pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, Expr)>> {
         let place = super::errors::place_of_name(name);
         let found = self.item_named(name)?;
-        Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, Expr { place, ..value })).collect())
+        // The query of a change lists its table's added columns by a star. A subquery within it is the user's.
+        let shown = self.columns_of(found).into_iter().filter(|(name, _)| found.0 == 0 || !is_added(name));
+        Ok(shown.map(|(name, value)| (name, Expr { place, ..value })).collect())
     }
 
     pub(super) fn item_named(&self, name: &ast::ObjectName) -> Result<super::names::ItemRef> {

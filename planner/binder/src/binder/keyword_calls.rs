@@ -62,7 +62,7 @@ impl Binder<'_> {
             match named(argument) {
                 (None, Ok(value)) => values.extend(self.expanded(value)?),
                 (None, Err(FunctionArgExpr::QualifiedWildcard(table))) => {
-                    values.extend(self.wildcard(table)?.into_iter().map(|(_, value)| value));
+                    values.extend(self.fields_of_star(table)?);
                 }
                 _ => return Err(syntax(format!("syntax error at or near \"{argument}\""))),
             }

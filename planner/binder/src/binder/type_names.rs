@@ -3,6 +3,7 @@
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::missing_type;
 use meridian_planner_syntax::name::object_name;
 use meridian_planner_syntax::types::{modifier, sql_type};
 
@@ -41,7 +42,7 @@ impl Binder<'_> {
                 self.catalog
                     .user_type(&name)
                     .map(|of| Field::new("", of))
-                    .ok_or_else(|| error.at(place_of_name(written)))
+                    .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),
         }
     }

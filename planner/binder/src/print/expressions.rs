@@ -54,7 +54,8 @@ impl<'a> Printer<'a> {
             Node::Row { fields, marker } => self.row(value, fields, marker.as_deref()),
             Node::Field(record, position) => {
                 let Type::Record(of) = &record.of else { return UNPRINTABLE.to_owned() };
-                format!("({}).{}", self.expr(record), quote_identifier(&of.fields[*position].name))
+                let name = self.field(of, *position);
+                format!("({}).{}", self.expr(record), quote_identifier(&name))
             }
             Node::Subscript(pair) => format!("{}[{}]", self.container(&pair[0]), self.expr(&pair[1])),
             Node::Slice(parts) => {

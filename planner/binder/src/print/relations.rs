@@ -8,7 +8,7 @@ use super::{Level, Printer, UNPRINTABLE, name_list, path};
 use crate::deeper;
 use crate::registry::Pattern;
 use crate::tree::{ColumnRef, Expr, From, Join, JoinKind, Node, Query, Relation, Source};
-use crate::types::Type;
+use crate::types::{Record, Type};
 
 /// The names of a relation in the text.
 pub(super) struct Shown {
@@ -47,14 +47,17 @@ impl<'a> Printer<'a> {
         Shown { alias, columns, listed }
     }
 
-    /// The names that the columns have without an alias; none for functions.
+    /// The names that the columns have without an alias; none for functions, unless they return a relation's rows.
     fn own_names(&self, source: &Source) -> Vec<String> {
         let fields = match source {
             Source::Table { table, .. } => &table.columns,
             Source::Cte { up, index } | Source::WorkTable { up, index } => &self.level(*up).query.ctes[*index].columns,
             Source::View { names, .. } => return names.clone(),
             Source::Query(query) => return query.names.clone(),
-            _ => return Vec::new(),
+            _ => match row_type(source) {
+                Some(record) => &record.fields,
+                None => return Vec::new(),
+            },
         };
         fields.iter().map(|field| field.name.clone()).collect()
     }
@@ -73,7 +76,16 @@ impl<'a> Printer<'a> {
             self.used.extend(column.map(|column| (name.clone(), column)));
         }
         let Shown { alias, columns, .. } = &self.level(up).relations[relation];
-        columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(Some(alias), name))
+        let alias = (!matches!(source, Source::Given)).then_some(alias.as_str());
+        columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(alias, name))
+    }
+
+    /// The name of a record's field. That of a relation's row is one of its columns.
+    pub(super) fn field(&mut self, record: &Record, position: usize) -> String {
+        let name = &record.fields[position].name;
+        self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));
+        let naming = self.naming.filter(|of| record.name.as_ref() == Some(of.relation) && of.from == Some(name));
+        naming.map_or(name.as_str(), |of| of.to).to_owned()
     }
 
     pub(super) fn from(&mut self, from: &'a From) -> String {
@@ -111,6 +123,7 @@ impl<'a> Printer<'a> {
         let relation = &self.level(0).query.relations[index];
         let Shown { alias, columns, listed } = &self.level(0).relations[index];
         let list = definitions(relation, columns).or_else(|| (*listed > 0).then(|| name_list(&columns[..*listed])));
+        let listed = *listed;
         let (own, alias) = (alias.clone(), format!(" AS {}{}", quote_identifier(alias), list.as_deref().unwrap_or("")));
         let named = |schema: Option<&str>, name: &str| {
             path(schema, name) + if name == own && list.is_none() { "" } else { &alias }
@@ -130,6 +143,10 @@ impl<'a> Printer<'a> {
                 format!("{}({}){alias}", if is_lateral { "LATERAL " } else { "" }, self.query(query))
             }
             Source::Functions { calls, with_ordinality } => {
+                // Aliases go by position, so none of their columns may be dropped.
+                if let Some(record) = row_type(&relation.source) {
+                    (0..listed.min(record.fields.len())).for_each(|position| drop(self.field(record, position)));
+                }
                 format!("{}{}{alias}", self.functions(calls), if *with_ordinality { " WITH ORDINALITY" } else { "" })
             }
             Source::Values(_) | Source::Set(_) | Source::Given => UNPRINTABLE.to_owned(),
@@ -150,15 +167,24 @@ fn stored_name(source: &Source) -> Option<&Name> {
     match source {
         Source::Table { table, .. } => Some(&table.name),
         Source::View { name, .. } => Some(name),
-        _ => None,
+        _ => row_type(source)?.name.as_ref(),
     }
+}
+
+/// The type of a function in FROM that returns the rows of a relation, or values of a composite type.
+fn row_type(source: &Source) -> Option<&Record> {
+    let Source::Functions { calls, .. } = source else { return None };
+    let [Expr { of: Type::Record(record), .. }] = calls.as_slice() else { return None };
+    record.name.is_some().then_some(record)
 }
 
 /// The columns with their types, for a function that returns any record.
 fn definitions(relation: &Relation, names: &[String]) -> Option<String> {
     let Source::Functions { calls, .. } = &relation.source else { return None };
     let [Expr { node: Node::Call(call), of: Type::Record(record), .. }] = calls.as_slice() else { return None };
-    if call.function.result != Pattern::Record && call.function.result != Pattern::Exact(Type::record(Vec::new())) {
+    if record.name.is_some()
+        || call.function.result != Pattern::Record && call.function.result != Pattern::Exact(Type::record(Vec::new()))
+    {
         return None;
     }
     let fields = record.fields.iter().zip(names);

@@ -17,7 +17,8 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::{self, Absent, Function, Handle, Implementation, Kind, Parameter, Pattern};
-use meridian_planner_binder::types::{self, Enums, Field, record_of};
+use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
@@ -120,7 +121,11 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     let result = match &callee.result {
         Declared::Void => types::Type::Catalog(CatalogType::Void),
         Declared::Row(fields) => {
-            types::Type::record(fields.iter().map(|(name, of)| Field::new(name, result_type(of, enums))).collect())
+            let fields = fields.iter().map(|(name, of)| Field::new(name, result_type(of, enums))).collect();
+            // Without OUT parameters, the row is that of a relation. Views of it must follow that relation's columns.
+            let relation = routine.returns.as_deref().filter(|_| callee.outputs().next().is_none());
+            let name = relation.and_then(|name| Name::parse(name).ok());
+            types::Type::Record(Arc::new(Record { name, fields, composite: None }))
         }
         _ => result_type(&columns[0].1, enums),
     };

@@ -274,7 +274,13 @@ impl Call {
         if_not_compressed: bool,
         is_anew: bool,
     ) -> Result<Answer, SqlError> {
-        check_enabled(table)?;
+        check_enabled(table).map_err(|disabled| match self.catalog.table(table.id) {
+            Some(own) if check_enabled(&own).is_ok() => {
+                SqlError::unsupported("chunks cannot be compressed in the transaction that enables compression")
+                    .with_hint("Commit the ALTER TABLE first.")
+            }
+            _ => disabled,
+        })?;
         let maintain = |maintenance| self.catalog.maintenance.maintain(chunk.id, maintenance);
         if is_anew {
             maintain(Maintenance::Decompress).await?;

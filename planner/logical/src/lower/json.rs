@@ -115,7 +115,7 @@ impl Lowering<'_> {
                 let read = self.represent(read, &listed.data_type)?;
                 Ok(listed.when(is("array"), Some(read)))
             }
-            _ => self.input(text, to),
+            _ => self.read_field(text, to),
         }
     }
 }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::logical_expr::{Expr, Operator, lit};
-use meridian_planner_binder::types::{Record, Type, record_of};
+use meridian_planner_binder::types::{Record, Type, Typmod, record_of};
 use meridian_proto::SqlType;
 
+use super::value::Typed;
 use super::value::joined;
 use super::{Lowering, Result, Value, lost};
 use crate::functions::convert::{from_text, to_text};
@@ -91,13 +92,22 @@ impl Lowering<'_> {
         })
     }
 
+    /// A field that is too long is refused, where a cast would cut it.
+    pub(super) fn read_field(&mut self, text: Value, to: Typed<'_>) -> Result<Value> {
+        let is_limited = matches!(to.typmod, Some(Typmod::Length(_)));
+        let text = if is_limited { self.checked_as(text, to.of.sql_type(to.typmod)) } else { text };
+        self.input(text, to)
+    }
+
+    /// A text after it was read as a column of this type would read it.
+    fn checked_as(&self, text: Value, of: SqlType) -> Value {
+        let read = from_text(text.expr, of.clone(), &self.statement.environment.format);
+        Value::text(to_text(read, of, &Arc::default()))
+    }
+
     pub(super) fn read_record(&mut self, text: Value, of: &Record) -> Result<Value> {
-        // A field that is too long is refused, where a cast would cut it.
         let text = match &of.composite {
-            Some(of) => {
-                let (of, format) = (SqlType::Record(Arc::clone(of)), &self.statement.environment.format);
-                Value::text(to_text(from_text(text.expr, of.clone(), format), of, &Arc::default()))
-            }
+            Some(of) => self.checked_as(text, SqlType::Record(Arc::clone(of))),
             None => text,
         };
         let texts = self.invoke(&records::record_in(), vec![text, Value::constant(of.fields.len() as u64)])?;
@@ -105,7 +115,7 @@ impl Lowering<'_> {
             let mut fields = Vec::with_capacity(of.fields.len());
             for (number, field) in (1_i64..).zip(&of.fields) {
                 let text = lowering.kernel("array_subscript", vec![texts.clone(), Value::constant(number)])?;
-                fields.push(lowering.input(text, field.into())?);
+                fields.push(lowering.read_field(text, field.into())?);
             }
             lowering.row(texts.expr.is_not_null(), fields)
         })

@@ -123,13 +123,17 @@ impl Session {
             false => taken,
         })?;
         let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
+        let from = (object.namespace.as_str(), object.name.as_str());
+        let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
         if object.is_type() {
-            self.follow_type(object, &moved, catalog).await?;
+            self.follow_type(from, &text, catalog).await?;
             return self.keep_altered(moved);
         }
-        let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
-        self.redirect_views(catalog, (&object.namespace, &object.name), &text)?;
+        self.redirect_views(catalog, from, &text)?;
         self.keep_altered(moved.clone())?;
+        if matches!(object.kind, ObjectKind::View(_)) {
+            self.follow_type(from, &text, &self.current_catalog()).await?;
+        }
         for table in catalog.tables() {
             for column in table.schema.columns.iter().filter(|column| takes_values_of(column, object, catalog)) {
                 let (mut table, _) = self.definition(table.id).await?;

@@ -16,9 +16,10 @@ use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::{add_constraints, check_constraint_name};
+use super::constraints::{add_constraints, check_constraint_name, referring};
 use super::continuous::check_materialization_kept;
 use super::create_table::relation_name;
+use super::definitions::name_of;
 use super::objects::kind_of;
 use super::{done, named_column, no_constraint};
 use crate::session::Session;
@@ -121,6 +122,26 @@ impl Session {
         }
     }
 
+    /// Drops a constraint or an index, with the foreign keys that need it and the views that group by it.
+    pub(crate) async fn remove_constraint(&mut self, id: TableId, name: &str, cascade: bool) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        for (other, constraint) in referring(&catalog, id) {
+            let serves = |key: &Constraint| {
+                key.name != name && constraint.foreign().is_some_and(|of| key.is_key_of(&of.columns))
+            };
+            if !table.constraints.iter().any(serves) {
+                let what = format!("constraint {name} on table {}", table.name);
+                self.cascade_to(cascade, &what, &format!("constraint {} on table {}", constraint.name, other.name))?;
+                self.forget_constraint(other.id, &constraint.name).await?;
+            }
+        }
+        let is_primary = table.primary_key().is_some_and(|key| key.name == name);
+        let readers = if is_primary { self.readers(&name_of(&table), &catalog) } else { Vec::new() };
+        self.forget_constraint(id, name).await?;
+        let (what, cancel) = (format!("constraint {name} on table {}", table.name), self.code.cancel());
+        self.remove_views(self.broken(readers), &what, cascade, &cancel).await
+    }
+
     async fn move_table(&mut self, table: &Table, moved: Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         if workspace_of(&table.namespace) != workspace_of(&moved.namespace) {
             return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"));
@@ -128,6 +149,7 @@ impl Session {
         catalog.check_free(&moved.namespace, &moved.name)?;
         self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
         self.keep_table(moved.clone())?;
+        self.follow_type((&table.namespace, &table.name), &path(&moved), &self.current_catalog()).await?;
         for object in catalog.objects() {
             if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {
                 self.move_object(&object, &moved.namespace, &object.name, catalog).await?;

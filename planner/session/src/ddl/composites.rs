@@ -181,23 +181,19 @@ impl Session {
         Ok(())
     }
 
-    /// Makes all views, routines, domains and tables that name a type name it as `moved`.
+    /// Makes all views, routines, domains and tables that name a type, or a relation as a type, name it as `to`.
     pub(crate) async fn follow_type(
         &mut self,
-        object: &Object,
-        moved: &Object,
+        (namespace, own): (&str, &str),
+        to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let (from, to) = (qualified(&object.namespace, &object.name), qualified(&moved.namespace, &moved.name));
         let is_it = |name: &Name| {
-            name.name == object.name
-                && match &name.schema {
-                    Some(schema) => *schema == object.namespace,
-                    None => catalog.object(name).map_or(object.namespace == PUBLIC, |of| of.oid == object.oid),
-                }
+            let found = name.schema.as_deref().or_else(|| catalog.namespace_of(name));
+            name.name == own && found.unwrap_or(PUBLIC) == namespace
         };
-        let follow = |text: &str| with_type_renamed(text, &is_it, &to);
-        for mut other in catalog.objects().into_iter().filter(|of| of.oid != object.oid).map(Arc::unwrap_or_clone) {
+        let follow = |text: &str| with_type_renamed(text, &is_it, to);
+        for mut other in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
             if change_texts(&mut other, &follow) {
                 self.keep_altered(other)?;
             }
@@ -209,7 +205,7 @@ impl Session {
                 self.keep_table(table)?;
             }
         }
-        self.rename_type_in_routines(&from, &to)
+        self.rename_type_in_routines(&qualified(namespace, own), to)
     }
 }
 
@@ -226,7 +222,8 @@ fn change_texts(object: &mut Object, change: &dyn Fn(&str) -> String) -> bool {
     texts.into_iter().map(differs).filter(|differs| *differs).count() > 0
 }
 
-fn all_texts(table: &mut Table) -> impl Iterator<Item = &mut String> {
+/// The defaults, generated columns, checks and keys of a table.
+pub(crate) fn all_texts(table: &mut Table) -> impl Iterator<Item = &mut String> {
     let defaults = table.schema.columns.iter_mut().filter_map(|column| column.default.as_mut());
     let stored = table
         .generated

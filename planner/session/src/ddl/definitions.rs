@@ -9,11 +9,13 @@ use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
 use meridian_planner_binder::tree::{Query, Source};
+use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::statements::domains::types_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -107,20 +109,46 @@ impl Session {
             }
             let printed = uninterrupted(|| planning.printed(&reader.query, naming));
             let query = printed.map_or_else(|| shielded(&reader, relation, columns, naming), Ok)?;
+            if self.bound_view(&query, &after).is_none() {
+                let message = format!("view {} cannot follow this change of {}", reader.object.name, relation.name);
+                return Err(SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards."));
+            }
             let kind = ObjectKind::View(View { query, ..reader.view });
             self.keep(Command::AlterObject(Object { kind, ..Object::clone(&reader.object) }))?;
         }
         Ok(())
     }
 
-    /// The views of a relation, without those that cannot be read anyway.
+    /// The views of a relation or of its row type, without those that cannot be read anyway.
     pub(crate) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
         let reader = |object: Arc<Object>| {
             let ObjectKind::View(view) = object.kind.clone() else { return None };
             Some(Reader { object, query: self.bound_view(&view.query, catalog)?, view })
         };
         let namespace = relation.schema.as_deref().unwrap_or(PUBLIC);
-        views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect()
+        let mut readers: Vec<_> = views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect();
+        let is_row = |of: &Type| matches!(of.innermost(), Type::Record(of) if of.name.as_ref() == Some(relation));
+        let has_rows = |reader: &Reader| reader.query.any(&mut |part, _| is_row(&part.of));
+        let stored = path(namespace, &relation.name);
+        let names_type = |object: &Arc<Object>| match &object.kind {
+            ObjectKind::Routine(routine) => routine.definition.contains(&stored),
+            ObjectKind::View(view) => types_in(&view.query).iter().any(|of| is_relation(of, namespace, &relation.name)),
+            _ => false,
+        };
+        // Binding all views takes time, so it needs a sign that the rows travel as values.
+        let mut others = catalog.objects();
+        if readers.iter().any(has_rows) || others.iter().any(names_type) {
+            others.retain(|object| readers.iter().all(|known| known.object.oid != object.oid));
+            readers.extend(others.into_iter().filter_map(reader).filter(has_rows));
+        }
+        readers
+    }
+
+    /// The views that could be read before, and cannot be any more.
+    pub(crate) fn broken(&self, readers: Vec<Reader>) -> Vec<Arc<Object>> {
+        let catalog = self.current_catalog();
+        let is_broken = |reader: &Reader| self.bound_view(&reader.view.query, &catalog).is_none();
+        readers.into_iter().filter(is_broken).map(|reader| reader.object).collect()
     }
 
     /// Prepares and checks the new defaults, checks, keys and generated columns of a table. Those that `catalog` has
@@ -162,11 +190,11 @@ impl Session {
 }
 
 /// The catalog in which a view's text is bound.
-fn within_view(catalog: &StatementCatalog) -> StatementCatalog {
+pub(crate) fn within_view(catalog: &StatementCatalog) -> StatementCatalog {
     StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() }
 }
 
-fn name_of(table: &Table) -> Name {
+pub(super) fn name_of(table: &Table) -> Name {
     Name { schema: Some(table.namespace.clone()), name: table.name.clone() }
 }
 

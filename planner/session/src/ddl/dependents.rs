@@ -11,7 +11,6 @@ use meridian_planner_syntax::relation_names::map_relations;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
@@ -155,22 +154,6 @@ impl Session {
             }
         }
         Ok(())
-    }
-
-    /// Drops a constraint or an index, and the foreign keys that need it.
-    pub(crate) async fn remove_constraint(&mut self, id: TableId, name: &str, cascade: bool) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
-        for (other, constraint) in referring(&catalog, id) {
-            let serves = |key: &Constraint| {
-                key.name != name && constraint.foreign().is_some_and(|of| key.is_key_of(&of.columns))
-            };
-            if !table.constraints.iter().any(serves) {
-                let what = format!("constraint {name} on table {}", table.name);
-                self.cascade_to(cascade, &what, &format!("constraint {} on table {}", constraint.name, other.name))?;
-                self.forget_constraint(other.id, &constraint.name).await?;
-            }
-        }
-        self.forget_constraint(id, name).await
     }
 
     pub(crate) async fn forget_constraint(&mut self, id: TableId, name: &str) -> Result<(), SqlError> {

@@ -1,9 +1,12 @@
 //! RETURNING. It is evaluated before the rows are committed, so that its errors leave nothing behind.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::array::RecordBatchOptions;
 use arrow::datatypes::FieldRef;
+use arrow::datatypes::Schema;
 use datafusion::catalog::{MemTable, TableProvider};
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::catalog_types::CatalogType;
@@ -13,6 +16,7 @@ use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::relations::NAME_KEY;
 use meridian_planner_syntax::statements::returning::{Returning, WRITTEN};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
@@ -86,5 +90,17 @@ pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<O
 }
 
 pub(crate) fn relation_of(rows: RecordBatch) -> Result<Arc<dyn TableProvider>, SqlError> {
+    let (mut fields, mut names) = (Vec::new(), HashSet::new());
+    for (position, field) in rows.schema_ref().fields().iter().enumerate() {
+        let mut field = field.as_ref().clone();
+        if !names.insert(field.name().clone()) {
+            let mut metadata = field.metadata().clone();
+            metadata.insert(NAME_KEY.to_owned(), field.name().clone());
+            field = field.with_metadata(metadata).with_name(format!("{NAME_KEY}{position}"));
+        }
+        fields.push(field);
+    }
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    let rows = RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), rows.columns().to_vec(), &options)?;
     Ok(Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]])?))
 }

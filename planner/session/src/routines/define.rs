@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{
     UNDEFINED_TABLE, WARNING, WRONG_OBJECT_TYPE,
 };
 
-use super::dependents::is_called_by_name;
+use super::dependents::{is_called_by_name, qualify_calls};
 use super::frame::Frame;
 use super::state::Body;
 use crate::session::Session;
@@ -37,7 +37,7 @@ impl Session {
         match change {
             Definition::CreateRoutine { routine, replaces } => self.create_routine(routine, *replaces, &catalog).await,
             Definition::AlterRoutine(name, change) => {
-                self.alter_routine(&*owned_routine(&catalog, name)?, change, &catalog)
+                self.alter_routine(&*owned_routine(&catalog, name)?, change, &catalog).await
             }
             Definition::DropRoutines { names, if_exists, cascade } => {
                 let mut objects = Vec::new();
@@ -64,7 +64,9 @@ impl Session {
         replaces: bool,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let callee = Arc::new(resolved(routine.clone(), catalog)?);
+        let mut callee = resolved(routine.clone(), catalog)?;
+        self.define_defaults(&mut callee.routine, catalog);
+        let callee = Arc::new(callee);
         let (routine, object) = (&callee.routine, self.stored_routine(&callee.routine)?);
         match holder(&object, routine, catalog) {
             Some(old) if replaces => {
@@ -73,7 +75,10 @@ impl Session {
                 self.keep(Command::AlterObject(Object { oid: old.oid, ..object }))?;
             }
             Some(_) => return Err(exists(routine)),
-            None => drop(self.keep_new_object(object, catalog).await?),
+            None => {
+                self.keep_new_object(object, catalog).await?;
+                self.keep_calls(&routine.name.name, catalog).await?;
+            }
         }
         if is_built_in(&routine.name.name) {
             let message = format!("a built-in function has the same name; call this one as {}", routine.path());
@@ -117,7 +122,7 @@ impl Session {
         }
     }
 
-    fn alter_routine(
+    async fn alter_routine(
         &mut self,
         old: &Object,
         change: &RoutineChange,
@@ -143,7 +148,21 @@ impl Session {
                 ));
             }
         }
-        self.keep(Command::AlterObject(object))
+        self.keep(Command::AlterObject(object))?;
+        self.keep_calls(&routine.name.name, catalog).await
+    }
+
+    /// Gives the defaults of parameters the functions, types and times that they mean in this session.
+    fn define_defaults(&self, routine: &mut Routine, catalog: &StatementCatalog) {
+        for Parameter { default, type_name, .. } in &mut routine.parameters {
+            let Some(text) = default else { continue };
+            qualify_calls(catalog, text);
+            *text = catalog.with_type_paths(text);
+            // A default that is not valid fails when it is used, as in released versions.
+            if let Ok(fixed) = self.planning(catalog).default_with_fixed_times(text, type_name) {
+                *text = fixed;
+            }
+        }
     }
 
     pub(super) fn keep_comment(&mut self, object: u32, text: &str) -> Result<(), SqlError> {

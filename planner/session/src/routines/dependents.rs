@@ -4,6 +4,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Implementation;
+use meridian_planner_binder::tree::{Node, Query};
+use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::is_built_in;
@@ -17,22 +20,23 @@ use meridian_proto::object::StoredRoutine;
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
+use crate::ddl::composites::all_texts;
 use crate::session::Session;
 
 impl Session {
     pub(crate) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        for text in expressions_of(table) {
+        for text in all_texts(table) {
             qualify_calls(catalog, text);
             *text = catalog.with_type_paths(text);
         }
         for constraint in &mut table.constraints {
-            if let ConstraintKind::Key(key) = &mut constraint.kind {
-                key.parts.iter_mut().chain(&mut key.condition).for_each(|text| *text = catalog.with_type_paths(text));
+            if let ConstraintKind::Index(text) = &mut constraint.kind {
+                qualify_calls(catalog, text);
             }
         }
     }
 
-    /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.
+    /// Drops what calls a routine, or refuses.
     pub(crate) async fn detach_routine(
         &mut self,
         object: &Object,
@@ -45,24 +49,36 @@ impl Session {
             self.cascade_to(cascade, what, &format!("trigger {}", trigger.name))?;
             self.remove_objects(std::slice::from_ref(stored), true, cancel).await?;
         }
-        if catalog.routines(&name).len() > 1 {
-            return Ok(());
-        }
-        self.remove_views(views_calling(&catalog, &name), what, cascade, cancel).await?;
+        // Only a bound text tells which overload it calls.
+        let is_alone = catalog.routines(&name).len() == 1;
+        let is_called = |bound: Option<Query>| is_alone || bound.is_some_and(|query| calls_routine(&query, object.oid));
+        let mut views = views_calling(&catalog, &name);
+        views.retain(
+            |of| matches!(&of.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
+        );
+        self.remove_views(views, what, cascade, cancel).await?;
         for table in catalog.tables() {
+            let mut callers: Vec<String> = all_texts(&mut Table::clone(&table)).map(|text| text.clone()).collect();
+            callers.retain(|text| calls(text, &name) && is_called(self.bound_value(text, &table, &catalog)));
             for column in &table.schema.columns {
                 let user = format!("column {} of table {}", column.name, table.name);
-                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if calls(text, &name)) {
+                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if callers.contains(text)) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
                     self.store_columns(table.id, cancel).await?;
-                } else if column.default.as_ref().is_some_and(|text| calls(text, &name)) {
+                } else if column.default.as_ref().is_some_and(|text| callers.contains(text)) {
                     self.cascade_to(cascade, what, &format!("default value for {user}"))?;
                     self.set_default(table.id, &column.name, None).await?;
                 }
             }
             for constraint in &table.constraints {
-                if matches!(&constraint.kind, ConstraintKind::Check(text) if calls(text, &name)) {
+                let is_caller = match &constraint.kind {
+                    ConstraintKind::Check(text) => callers.contains(text),
+                    ConstraintKind::Key(key) => key.parts.iter().chain(&key.condition).any(|of| callers.contains(of)),
+                    ConstraintKind::Index(text) => is_alone && calls(text, &name),
+                    ConstraintKind::Foreign(_) => false,
+                };
+                if is_caller {
                     self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
                     self.forget_constraint(table.id, &constraint.name).await?;
                 }
@@ -112,7 +128,7 @@ impl Session {
 
 /// Whether a stored text or a job would lose the routine if it got another name.
 pub(super) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
-    let in_table = |table: Arc<Table>| expressions_of(&mut Arc::unwrap_or_clone(table)).any(|text| calls(text, name));
+    let in_table = |table: Arc<Table>| all_texts(&mut Arc::unwrap_or_clone(table)).any(|text| calls(text, name));
     let in_job = catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name));
     in_job || !views_calling(catalog, name).is_empty() || catalog.tables().into_iter().any(in_table)
 }
@@ -127,17 +143,11 @@ fn calls(text: &str, name: &Name) -> bool {
     calls_in(text).iter().any(|(_, called)| called == name)
 }
 
-fn expressions_of(table: &mut Table) -> impl Iterator<Item = &mut String> {
-    let defaults = table.schema.columns.iter_mut().filter_map(|column| column.default.as_mut());
-    let checks = table.constraints.iter_mut().filter_map(|constraint| match &mut constraint.kind {
-        ConstraintKind::Check(text) => Some(text),
-        _ => None,
-    });
-    let generated = table.generated.iter_mut().filter_map(|generated| match &mut generated.kind {
-        GeneratedKind::Stored(text) => Some(text),
-        GeneratedKind::Identity { .. } => None,
-    });
-    defaults.chain(checks).chain(generated)
+fn calls_routine(query: &Query, oid: u32) -> bool {
+    query.any(&mut |part, _| {
+        matches!(&part.node, Node::Call(call) if matches!(&call.function.implementation,
+            Implementation::Routine(routine) if routine.downcast_ref::<Callee>().is_some_and(|of| of.oid == oid)))
+    })
 }
 
 /// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.

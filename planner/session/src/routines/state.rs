@@ -177,7 +177,7 @@ impl Code {
         if self.level.is_in_definer { Err(refusal()) } else { Ok(()) }
     }
 
-    pub(super) fn cancel(&self) -> CancellationToken {
+    pub(crate) fn cancel(&self) -> CancellationToken {
         self.host.caller().cancel.clone()
     }
 

@@ -20,6 +20,7 @@ use meridian_planner_syntax::statement::{ConflictTarget, ConflictUpdate, OnConfl
 use meridian_planner_syntax::statements::conflict::{EXISTING, OFFERED};
 use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
 use meridian_planner_syntax::statements::update_delete::ROW_NUMBER;
+use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
@@ -32,6 +33,7 @@ use crate::dml::rows::with_domain_defaults;
 use crate::dml::rows::{RowMaker, check_updatable, columns_at, positions};
 use crate::dml::update_delete::valued;
 use crate::query::{learn_of, types_of};
+use crate::routines::qualify_calls;
 use crate::session::Session;
 use crate::stream::{cancellable, start};
 
@@ -245,10 +247,12 @@ fn arbiters(
             Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
         }
         ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()).or_else(|missing| {
-            // A key is stored with its times and types as its own session has read them.
+            // A key is stored with its times, types and functions as its own session has read them.
             let to = Assignment::to(Clause::Argument, &[]);
             let fixed = |text: &String| {
-                planning.value_with_fixed_times(&catalog.with_type_paths(text), table, to).map_err(|_| missing.clone())
+                let mut text = catalog.with_type_paths(&parse_expression(text)?.to_string());
+                qualify_calls(catalog, &mut text);
+                planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
             };
             let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
             inferred(table, &parts, condition.as_ref().map(fixed).transpose()?.as_deref())

@@ -1,0 +1,92 @@
+//! Keeps the meaning of stored calls when their name gets a further routine. A call that would choose the new one is
+//! stored again, with the types of its arguments.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::print::print_value;
+use meridian_planner_binder::tree::Query;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Object, ObjectKind, View};
+
+use crate::ddl::composites::all_texts;
+use crate::ddl::definitions::{height, within_view};
+use crate::session::Session;
+
+impl Session {
+    /// `before` is the catalog without the routine that has just got this name.
+    pub(super) async fn keep_calls(&mut self, name: &str, before: &StatementCatalog) -> Result<(), SqlError> {
+        // Looking for the letters first saves splitting every stored text into tokens.
+        let letters = name.to_ascii_lowercase().replace('"', "\"\"");
+        let calls = |text: &str| {
+            text.to_ascii_lowercase().contains(&letters) && calls_in(text).iter().any(|(_, called)| called.name == name)
+        };
+        self.keep_calls_of_views(name, &calls, before)?;
+        for stored in before.tables() {
+            if !all_texts(&mut Table::clone(&stored)).any(|text| calls(text)) {
+                continue;
+            }
+            let ((mut table, after), mut is_changed) = (self.definition(stored.id).await?, false);
+            let typed = |text: &str, catalog| self.bound_value(text, &stored, catalog).as_ref().map(print_value);
+            for text in all_texts(&mut table).filter(|text| calls(text)) {
+                let Some(meant) = typed(text, before) else { continue };
+                if typed(text, &after).as_ref() == Some(&meant) {
+                    continue;
+                }
+                if typed(&meant, &after).as_ref() != Some(&meant) {
+                    return Err(would_change(name, &format!("table {}", stored.name)));
+                }
+                (*text, is_changed) = (meant, true);
+            }
+            if is_changed {
+                self.keep_table(table)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn keep_calls_of_views(
+        &mut self,
+        name: &str,
+        calls: &dyn Fn(&str) -> bool,
+        before: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let bound = |object: Arc<Object>| match object.kind.clone() {
+            ObjectKind::View(view) if calls(&view.query) => Some((self.bound_view(&view.query, before)?, view, object)),
+            _ => None,
+        };
+        let mut callers: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
+        // A view can only be bound once the views below it have their new texts.
+        callers.sort_by_cached_key(|(query, ..)| height(query));
+        for (meant, view, object) in callers {
+            let after = within_view(&self.current_catalog());
+            let planning = self.planning(&after);
+            if uninterrupted(|| planning.means(&view.query, &meant, None)) {
+                continue;
+            }
+            // A refresh reads the text of a continuous aggregate as its user wrote it.
+            let printed = uninterrupted(|| planning.printed(&meant, None)).filter(|_| view.continuous.is_none());
+            let query = printed.ok_or_else(|| would_change(name, &format!("view {}", object.name)))?;
+            let kind = ObjectKind::View(View { query, ..view });
+            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
+        }
+        Ok(())
+    }
+
+    /// `None` if an expression of a table is not valid in this catalog.
+    pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Query> {
+        let to = Assignment::to(Clause::Argument, &[]);
+        uninterrupted(|| self.planning(&within_view(catalog)).bind_value(text, table, to).ok())
+    }
+}
+
+fn would_change(name: &str, caller: &str) -> SqlError {
+    SqlError::unsupported(format!("this overload of {name} would change the meaning of {caller}"))
+        .with_hint("Give the routine another name, or other parameters.")
+}
