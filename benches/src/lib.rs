@@ -6,6 +6,7 @@
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 //! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster.
 //! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
+//! `keys` measures single rows by key, and runs pgbench.
 
 pub mod digest;
 pub mod report;
@@ -17,6 +18,7 @@ pub mod reader;
 pub mod compress;
 pub mod changes;
 pub mod hypertables;
+pub mod keys;
 pub mod mixed;
 pub mod planning;
 pub mod process;

@@ -11,7 +11,7 @@ use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
 use benches::tsbs::{Generator, Workload};
-use benches::{changes, compress, hypertables, ingest, mixed, planning, points, process, queries, report, sdk};
+use benches::{changes, compress, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk};
 use clap::{Args, Parser, Subcommand};
 use meridian_client::WriterOptions;
 use tokio::runtime::{Builder, Runtime};
@@ -54,6 +54,26 @@ enum Command {
         /// A process of the server, whose peak memory after the COPY is printed. May be repeated.
         #[arg(long)]
         pid: Vec<u32>,
+    },
+    /// Reads and changes single rows by a text key, in a table and in one with a hundredth of its rows.
+    Keys {
+        #[command(flatten)]
+        server: Server,
+        #[arg(long, default_value_t = 1_000_000)]
+        rows: u32,
+    },
+    /// Runs `pgbench -S` and pgbench's built-in script with four clients.
+    Pgbench {
+        #[command(flatten)]
+        server: Server,
+        #[arg(long, default_value_t = 10)]
+        scale: u32,
+        /// Length of each run.
+        #[arg(long, default_value_t = 20)]
+        seconds: u32,
+        /// URL of a PostgreSQL server, which is measured too.
+        #[arg(long)]
+        peer: Option<String>,
     },
     /// Measures retention, the refresh of a continuous aggregate after late rows, and gap filling.
     Hypertables {
@@ -334,6 +354,10 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::Changes { server, shape, pid } => {
             report::print(&changes::run(&server.url, shape.workload(), &pid).await?, server.json);
+        }
+        Command::Keys { server, rows } => report::print(&keys::look_ups(&server.url, rows).await?, server.json),
+        Command::Pgbench { server, scale, seconds, peer } => {
+            report::print(&keys::pgbench_beside(&server.url, peer.as_deref(), scale, seconds)?, server.json);
         }
         Command::Hypertables { server, chunks, hosts, groups } => {
             report::print(&hypertables::run(&server.url, chunks, hosts, groups).await?, server.json);

@@ -46,6 +46,15 @@ fn the_ways_of_drivers_and_changes_are_measured() {
 }
 
 #[test]
+fn rows_by_key_and_pgbench_are_measured() {
+    let node = benches::process::TestNode::start().unwrap();
+    let url = node.url();
+    assert!(value(&figures(&["keys", "--url", &url, "--rows", "100"]), "SELECT, large over small") > 0.0);
+    let rates = figures(&["pgbench", "--url", &url, "--scale", "1", "--seconds", "1"]);
+    assert!(value(&rates, "pgbench select-only") > 0.0 && value(&rates, "pgbench tpcb-like") > 0.0);
+}
+
+#[test]
 fn a_refresh_writes_only_the_changed_buckets() {
     let node = benches::process::TestNode::start().unwrap();
     let found = figures(&["hypertables", "--url", &node.url(), "--chunks=5", "--hosts=20", "--groups=2"]);

@@ -9,6 +9,7 @@
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
+//! Shards learn of the tables' keys from `indexes`.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
 //!
@@ -27,6 +28,7 @@ mod recovery;
 mod lineage;
 mod write_clock;
 mod replica_roles;
+mod indexes;
 mod floor;
 mod replication;
 mod renewals;

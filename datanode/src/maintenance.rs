@@ -55,6 +55,7 @@ impl Rewrite {
 
 /// Sizes of the chunks. A chunk without files has size 0.
 pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkSizes)> {
+    let filter = |(column, bytes): (ColumnId, u64)| wire::FilterBytes { column: column.0.into(), bytes };
     let of = |chunk: &ChunkId| {
         let sizes = shard.chunk_sizes(*chunk).map(|sizes| wire::ChunkSizes {
             chunk: chunk.0,
@@ -65,6 +66,7 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
             has_uncompressed_rows: sizes.has_uncompressed_rows,
             bytes_before: sizes.bytes_before_compression.unwrap_or(0),
             bytes_after: sizes.compressed_bytes,
+            filters: shard.filter_bytes(*chunk).into_iter().map(filter).collect(),
         });
         (*chunk, sizes.unwrap_or(wire::ChunkSizes { chunk: chunk.0, ..Default::default() }))
     };

@@ -244,6 +244,7 @@ fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanSt
         segments_pruned: statistics.segments_pruned,
         row_groups_scanned: statistics.row_groups_scanned,
         row_groups_pruned: statistics.row_groups_pruned,
+        row_groups_filtered: statistics.row_groups_filtered,
         bytes_read: statistics.bytes_read,
         elapsed_us,
     }

@@ -36,6 +36,7 @@ use self::links::Links;
 use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
 use crate::bridge::Lane;
+use crate::indexes;
 use crate::replica_roles::ReplicaRoles;
 use crate::watchdog::Watchdog;
 
@@ -95,6 +96,7 @@ impl Replication {
             Some(_) = self.peers.until(Phase::Draining, futures::future::select_all(shards)) => {}
             () = self.proposals.send_for_ever(&self.peers) => {}
             () = Arc::clone(&self.peers.roles).follow_catalog() => {}
+            () = indexes::follow(&self.peers.cluster.catalog, self.peers.roles.shards()) => {}
         }
     }
 

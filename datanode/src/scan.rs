@@ -36,7 +36,7 @@ use meridian_fragment::{
     Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate, paced,
     row_predicates, task_context, top_rows,
 };
-use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts, numeric};
 
 use crate::bridge::Place;
 use crate::request::ChunkRef;
@@ -634,6 +634,7 @@ fn combined(a: ScanStatistics, b: ScanStatistics, by: fn(u64, u64) -> u64) -> Sc
         segments_pruned: by(a.segments_pruned, b.segments_pruned),
         row_groups_scanned: by(a.row_groups_scanned, b.row_groups_scanned),
         row_groups_pruned: by(a.row_groups_pruned, b.row_groups_pruned),
+        row_groups_filtered: by(a.row_groups_filtered, b.row_groups_filtered),
         bytes_read: by(a.bytes_read, b.bytes_read),
     }
 }
@@ -686,7 +687,7 @@ fn plan_value(value: Option<&Value>, data_type: &DataType) -> DataFusionResult<S
 /// A bound in the form of zone maps. `None` for types without zone maps, which exclude nothing.
 fn engine_bound(bound: &Bound) -> Option<meridian_engine::Bound> {
     let min = bound.min.as_ref().map(engine_value);
-    let max = bound.max.as_ref().map(engine_value);
+    let max = bound.max.as_ref().map(engine_max);
     // If one end cannot be expressed, the other still counts.
     let (min, max) = (min.flatten(), max.flatten());
     (min.is_some() || max.is_some()).then_some(meridian_engine::Bound { column: bound.column, min, max })
@@ -695,6 +696,14 @@ fn engine_bound(bound: &Bound) -> Option<meridian_engine::Bound> {
 /// All bounds in the form of zone maps; `None` if any of them has no such form.
 fn engine_bounds(bounds: &[Bound]) -> Option<Vec<meridian_engine::Bound>> {
     bounds.iter().map(engine_bound).collect()
+}
+
+/// The upper end of a bound. That of a numeric includes its spellings with more zeros, which follow its key.
+fn engine_max(value: &ScalarValue) -> Option<Value> {
+    match value {
+        ScalarValue::LargeBinary(Some(value)) => Some(Value::Bytes([numeric::key(value), &[u8::MAX; 3]].concat())),
+        other => engine_value(other),
+    }
 }
 
 fn engine_value(value: &ScalarValue) -> Option<Value> {
@@ -709,6 +718,7 @@ fn engine_value(value: &ScalarValue) -> Option<Value> {
         ScalarValue::Float64(Some(value)) => Value::Float(*value),
         ScalarValue::Utf8(Some(value)) => Value::Bytes(value.clone().into_bytes()),
         ScalarValue::Binary(Some(value)) | ScalarValue::FixedSizeBinary(_, Some(value)) => Value::Bytes(value.clone()),
+        ScalarValue::LargeBinary(Some(value)) => Value::Bytes(numeric::key(value).to_vec()),
         ScalarValue::Decimal128(Some(value), _, _) => Value::Decimal(*value),
         _ => return None,
     })

@@ -3,25 +3,30 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::PhysicalExpr;
+use arrow::datatypes::{DataType, Field};
+use datafusion::logical_expr::{Operator, ScalarUDF};
 use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Literal};
+use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::scalar::ScalarValue;
 
 use crate::want::is_exact;
 
 /// Longest list of alternatives that row groups are checked against one by one. Of a longer list only the ends are
 /// used.
-const ALTERNATIVES_MAX: usize = 1000;
+pub const ALTERNATIVES_MAX: usize = 1000;
+
+/// The function by which numerics of any size are compared. It leaves out the zeros that a number shows.
+static NUMERIC_KEY: LazyLock<Arc<ScalarUDF>> =
+    LazyLock::new(|| meridian_hyperfunctions::scalar_function("numeric_key").expect("numerics have keys"));
 
 /// Both ends are inclusive. A row whose value of `column` lies outside, or is NULL, cannot satisfy the predicate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bound {
     /// Position in the table's schema.
     pub column: usize,
-    /// Ends in the column's own type; `None` for an open end.
+    /// Ends in the column's own type; `None` for an open end. A numeric stands for all its spellings.
     pub min: Option<ScalarValue>,
     pub max: Option<ScalarValue>,
 }
@@ -60,6 +65,19 @@ pub fn bounds_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[usize]) -> Vec<
         Some(Bound { column, min: range.min, max: range.max })
     });
     bounds.collect()
+}
+
+/// The bytes that equal numerics have in common. Its equality with constants gives bounds, as that of a column does.
+#[must_use]
+pub fn numeric_key(column: Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr> {
+    let result = Arc::new(Field::new(NUMERIC_KEY.name(), DataType::Binary, true));
+    Arc::new(ScalarFunctionExpr::new(
+        NUMERIC_KEY.name(),
+        Arc::clone(&NUMERIC_KEY),
+        vec![column],
+        result,
+        Arc::default(),
+    ))
 }
 
 /// For each column that `IN (...)` or `OR` restricts: a list of bounds, of which each matching row satisfies at least
@@ -230,6 +248,12 @@ fn greater(a: ScalarValue, b: ScalarValue) -> Option<ScalarValue> {
 }
 
 fn comparison(left: &Arc<dyn PhysicalExpr>, operator: Operator, right: &Arc<dyn PhysicalExpr>) -> Ranges {
+    let numeric = |key, value| Some((numeric_column_of(key)?, numeric_of(literal(value)?)?));
+    if let Some((column, value)) =
+        numeric(left, right).or_else(|| numeric(right, left)).filter(|_| operator == Operator::Eq)
+    {
+        return Ranges::from([(column, Range { min: Some(value.clone()), max: Some(value) })]);
+    }
     let (column, operator, value) = match (column_of(left), literal(right), column_of(right), literal(left)) {
         (Some(column), Some(value), _, _) => (column, operator, value),
         (_, _, Some(column), Some(value)) => match operator.swap() {
@@ -263,10 +287,23 @@ fn in_list(expr: &InListExpr) -> Option<Ranges> {
 
 /// The column and the constants of an `IN` list. NULL is left out, since nothing equals it.
 fn values_of(expr: &InListExpr) -> Option<(usize, Vec<ScalarValue>)> {
-    let column = column_of(expr.expr()).filter(|_| !expr.negated())?;
+    let numeric = numeric_column_of(expr.expr());
+    let column = column_of(expr.expr()).or(numeric).filter(|_| !expr.negated())?;
     let value = |item: &Arc<dyn PhysicalExpr>| item.downcast_ref::<Literal>().map(|literal| literal.value().clone());
     let values = expr.list().iter().map(value).collect::<Option<Vec<_>>>()?;
-    Some((column, values.into_iter().filter(|value| !value.is_null()).collect()))
+    let values = values.into_iter().filter(|value| !value.is_null());
+    Some((column, if numeric.is_some() { values.map(numeric_of).collect::<Option<_>>()? } else { values.collect() }))
+}
+
+/// The column whose [`numeric_key`] an expression is.
+fn numeric_column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
+    let call = expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.fun() == NUMERIC_KEY.as_ref())?;
+    column_of(call.args().first()?)
+}
+
+/// The numeric with this key that shows no further zeros.
+fn numeric_of(key: ScalarValue) -> Option<ScalarValue> {
+    if let ScalarValue::Binary(key) = key { Some(ScalarValue::LargeBinary(key)) } else { None }
 }
 
 fn column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {

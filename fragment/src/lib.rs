@@ -48,7 +48,7 @@ mod top_rows;
 
 pub use account::{Account, Accounting, charged, inherit_account, thread_bytes};
 pub use allowed::{check_allowed, is_pushable};
-pub use bound::{Bound, bounds_of, neighbour};
+pub use bound::{ALTERNATIVES_MAX, Bound, bounds_of, neighbour, numeric_key};
 pub use broadcast::{BroadcastJoinExec, JoinCondition};
 pub use broadcast_hash::{Broadcast, BroadcastHashJoinExec};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};

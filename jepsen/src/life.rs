@@ -74,7 +74,7 @@ impl Life {
         let hands_over = settings.nemeses.is_empty() && settings.copies > 1 && settings.data_nodes > settings.copies;
         let (application, mut tasks) = (Application::new(lab.gateways()), Tasks::new(policies));
         if lab.store().is_some() {
-            tasks.require_backups();
+            tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);
         }
         Ok(Self {
@@ -182,6 +182,7 @@ impl Life {
         eventually("its chunks", async || self.count_led(node).await).await?;
         for tenant in &application.tenants {
             application.check_rows(connection, tenant).await?;
+            application.check_look_ups(connection, tenant).await?;
             application.check_aggregates(connection, tenant).await?;
         }
         application.check_constraints(connection).await?;

@@ -37,7 +37,7 @@ pub enum ConstraintKind {
     /// SQL text of a condition that must not be false for any row.
     Check(String),
     Foreign(ForeignKey),
-    /// An index without any constraint, kept only as an object with a name. Text with method, columns and condition.
+    /// An index without any constraint. Text with method, columns and condition.
     Index(String),
 }
 
@@ -113,6 +113,14 @@ impl Constraint {
             ConstraintKind::Foreign(foreign) => Some(foreign),
             _ => None,
         }
+    }
+
+    /// The column of an index of this method that has one plain column and no condition.
+    #[must_use]
+    pub fn column_indexed_by(&self, method: &str) -> Option<ColumnId> {
+        let (ConstraintKind::Index(definition), [column]) = (&self.kind, self.columns.as_slice()) else { return None };
+        let parts = definition.strip_prefix(method)?.strip_prefix(" (")?;
+        (!parts.contains(") WHERE (")).then_some(*column)
     }
 
     /// Whether this is a key over exactly these columns, in any order.

@@ -292,7 +292,15 @@ fn page(groups: &[Values], rounds: usize) -> Result<Measured, Error> {
         Column { id: ColumnId(1), name: "value".to_owned(), sql_type, not_null: true, default: None, modifier: None };
     let schema = TableSchema { version: SchemaVersion(1), columns: vec![column] };
     let (chunk, segment, cluster) = (ChunkId(1), SegmentId(1), ClusterId(1));
-    let spec = SegmentSpec { cluster, table: TableId(16_384), chunk, segment, schema, sort: SortKey::default() };
+    let spec = SegmentSpec {
+        cluster,
+        table: TableId(16_384),
+        chunk,
+        segment,
+        schema,
+        sort: SortKey::default(),
+        filtered: Vec::new(),
+    };
     let batches = groups.iter().map(|group| RecordBatch::try_new(spec.schema.arrow(), vec![array(group)]));
     let batches = batches.collect::<Result<Vec<_>, _>>()?;
 

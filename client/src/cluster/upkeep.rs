@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_proto::catalog::{Chunk, ChunkState};
-use meridian_proto::{ChunkId, NodeId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, ColumnId, NodeId, Refusal, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -38,7 +38,7 @@ pub struct Maintained {
 }
 
 /// Size of a chunk at its primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChunkSizes {
     /// Rows in segments and in memory.
     pub rows: u64,
@@ -50,6 +50,15 @@ pub struct ChunkSizes {
     /// Size of the compressed rows before their compression; 0 for a chunk that is not compressed.
     pub bytes_before: u64,
     pub bytes_after: u64,
+    /// The part of `bytes` that the filters of each indexed column take.
+    pub filter_bytes: BTreeMap<ColumnId, u64>,
+}
+
+impl ChunkSizes {
+    #[must_use]
+    pub fn index_bytes(&self) -> u64 {
+        self.filter_bytes.values().sum()
+    }
 }
 
 impl From<Maintenance> for wire::MaintainAction {
@@ -72,6 +81,7 @@ impl From<wire::ChunkSizes> for ChunkSizes {
             has_uncompressed_rows: wire.has_uncompressed_rows,
             bytes_before: wire.bytes_before,
             bytes_after: wire.bytes_after,
+            filter_bytes: wire.filters.iter().map(|of| (ColumnId(of.column as u16), of.bytes)).collect(),
         }
     }
 }

@@ -66,6 +66,7 @@ fn measure(name: &str, hosts: usize, rows_per_host: usize, metrics: Metrics) {
         segment: SegmentId(1),
         schema: schema.clone(),
         sort: SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) },
+        filtered: Vec::new(),
     };
     let expected = SegmentExpectation { cluster: spec.cluster, chunk: spec.chunk, segment: spec.segment };
     let disk = SimulatedDisk::new(1);

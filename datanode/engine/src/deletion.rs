@@ -2,11 +2,9 @@
 //! saw are deleted, not equal rows that are written later. Deleted rows stay in place; readers skip them.
 
 use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, Int64Array, RecordBatch};
-use arrow::buffer::BooleanBuffer;
 use arrow::error::ArrowError;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::schema::TableSchema;
@@ -19,6 +17,13 @@ const PASSES_MAX: usize = 8;
 
 /// Memory of a deletion beside its hashes: the deletion itself, and its entry in the hits of a segment or batch.
 const DELETION_OVERHEAD_BYTES: usize = 256;
+
+/// Most rows of a deletion that is listed under each of them. Listing these takes the shard some 3 ms.
+const LISTED_ROWS_MAX: usize = 16 << 10;
+/// The same for a deletion with a range of times, which rules it out for most rows at no cost in memory.
+const LISTED_ROWS_IN_TIME_MAX: usize = 16;
+/// Memory of a deletion's entry under one of its rows: 32 bytes in a tree that is two thirds full.
+const LISTED_ROW_BYTES: usize = 48;
 
 /// The rows that a deletion names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,7 +43,23 @@ impl DeletedRows {
     /// Memory of a listed deletion of these rows, about.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        DELETION_OVERHEAD_BYTES + self.hashes.as_deref().map_or(0, size_of_val)
+        let listed = self.listed_hashes().map_or(0, <[u128]>::len);
+        DELETION_OVERHEAD_BYTES + self.hashes.as_deref().map_or(0, size_of_val) + listed * LISTED_ROW_BYTES
+    }
+
+    /// The hashes under which the deletion is listed; `None` if it has too many, or none.
+    pub(crate) fn listed_hashes(&self) -> Option<&[u128]> {
+        let rows_max = if self.time.is_some() { LISTED_ROWS_IN_TIME_MAX } else { LISTED_ROWS_MAX };
+        self.hashes.as_deref().filter(|hashes| hashes.len() <= rows_max)
+    }
+
+    /// Whether a row is among these, whoever wrote it.
+    pub(crate) fn names(&self, row: &Candidate) -> bool {
+        let is_then = match (self.time, row.time) {
+            (Some((min, max)), Some(time)) => time.is_some_and(|time| (min..=max).contains(&time)),
+            _ => true,
+        };
+        is_then && self.hashes.as_ref().is_none_or(|hashes| hashes.binary_search(&row.hash).is_ok())
     }
 
     /// Whether both may name the same row.
@@ -138,6 +159,14 @@ impl Deletion {
     }
 }
 
+/// One row, as deletions name it.
+pub struct Candidate {
+    pub hash: u128,
+    /// The value of the time column, which may be NULL; `None` in a table without one.
+    time: Option<Option<i64>>,
+    pub origin: Origin,
+}
+
 /// Rows of a batch, prepared to be matched with deletions. Their hashes are computed only when first needed.
 pub struct Candidates<'a> {
     columns: Vec<(ColumnId, &'a ArrayRef)>,
@@ -179,6 +208,11 @@ impl<'a> Candidates<'a> {
         Ok(hits)
     }
 
+    pub fn row(&mut self, row: usize, origin: Origin) -> Result<Candidate, ArrowError> {
+        let time = self.times.as_ref().map(|times| times.is_valid(row).then(|| times.value(row)));
+        Ok(Candidate { hash: self.hashes()?[row], time, origin })
+    }
+
     pub fn hashes(&mut self) -> Result<&[u128], ArrowError> {
         if self.hashes.is_empty() {
             self.hashes = row_hashes(self.columns.iter().copied(), self.rows)
@@ -200,36 +234,5 @@ impl<'a> Candidates<'a> {
         }
         rows.sort_unstable();
         Ok(rows)
-    }
-}
-
-/// Deletions that remove rows from memory for good.
-pub struct Deletions<'a> {
-    pub seen: Vec<Rc<Deletion>>,
-    pub schema: &'a TableSchema,
-    pub time: Option<ColumnId>,
-}
-
-impl Deletions<'_> {
-    /// Mask of the rows that are not deleted; `None`: none is deleted. The batch must have all columns of the table.
-    pub fn left(
-        &self,
-        batch: &RecordBatch,
-        origin: impl Fn(usize) -> Origin,
-    ) -> Result<Option<BooleanBuffer>, ArrowError> {
-        if self.seen.is_empty() || batch.num_rows() == 0 {
-            return Ok(None);
-        }
-        let mut candidates = Candidates::try_new(batch, self.schema, self.time)?;
-        let mut is_deleted = vec![false; batch.num_rows()];
-        for deletion in &self.seen {
-            for row in candidates.hits(deletion, &origin)? {
-                is_deleted[row as usize] = true;
-            }
-        }
-        if !is_deleted.contains(&true) {
-            return Ok(None);
-        }
-        Ok(Some(BooleanBuffer::collect_bool(is_deleted.len(), |row| !is_deleted[row])))
     }
 }

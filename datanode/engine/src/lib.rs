@@ -14,11 +14,13 @@ pub mod scan;
 pub mod statistics;
 
 pub mod order;
+pub mod index;
 
 pub mod stored;
 pub mod visibility;
 
 pub mod deletion;
+pub mod deletion_list;
 
 pub mod locks;
 pub mod settled;
@@ -46,6 +48,7 @@ mod testing;
 pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
 pub use error::EngineError;
+pub use index::Indexes;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
 pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Write, WriteMode};
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};

@@ -3,6 +3,7 @@
 //! that a crash or a failover can take away.
 
 mod findings;
+mod look_up;
 pub mod sort;
 
 use std::cell::RefCell;
@@ -18,7 +19,9 @@ use meridian_proto::{CommandId, TransactionId, Ts};
 
 use self::findings::Findings;
 pub use self::findings::Reading;
-use crate::deletion::{Deletions, Origin};
+use self::look_up::{LookUps, Numbered};
+use crate::deletion::Origin;
+use crate::deletion_list::Deletions;
 use crate::visibility::{Outcome, View};
 
 /// Batches with fewer rows than this are merged. Otherwise single-row inserts would take 20 KB of memory a row.
@@ -39,6 +42,8 @@ pub enum Commits {
 pub struct CommittedRows {
     pub batch: RecordBatch,
     pub commits: Commits,
+    /// Number of the committed rows before these.
+    first: usize,
     bytes: usize,
     findings: RefCell<Findings>,
 }
@@ -47,6 +52,8 @@ pub struct CommittedRows {
 pub struct StagedRows {
     pub batch: RecordBatch,
     pub command: CommandId,
+    /// Number of the stage's rows before these.
+    first: usize,
     bytes: usize,
     findings: RefCell<Findings>,
 }
@@ -56,6 +63,7 @@ pub struct StagedRows {
 pub struct Contents {
     pub committed: Vec<CommittedRows>,
     pub stages: BTreeMap<TransactionId, Vec<StagedRows>>,
+    look_ups: LookUps,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +95,7 @@ impl Memtable {
     /// Adds committed rows that take `bytes` of memory.
     pub fn insert(&mut self, batch: RecordBatch, commit: Ts, bytes: usize) -> Result<(), ArrowError> {
         self.count(&batch, bytes);
-        self.push(CommittedRows { batch, commits: Commits::All(commit), bytes, findings: RefCell::default() });
+        self.push(batch, Commits::All(commit), bytes);
         if self.small_tail >= SMALL_BATCHES_MAX {
             self.merge_small_tail()?;
         }
@@ -105,7 +113,7 @@ impl Memtable {
         self.count(&batch, bytes);
         self.staged_bytes += bytes;
         let stage = self.contents.stages.entry(transaction).or_default();
-        stage.push(StagedRows { batch, command, bytes, findings: RefCell::default() });
+        push_staged(stage, batch, command, bytes);
         let saved = merge_small_stage(stage)?;
         self.staged_bytes -= saved;
         self.bytes -= saved;
@@ -115,7 +123,7 @@ impl Memtable {
     /// Turns the staged rows of a transaction into committed ones. Rows that the transaction itself deleted again, by
     /// the deletions in `own`, are dropped.
     pub fn commit(&mut self, transaction: TransactionId, commit: Ts, own: &Deletions<'_>) -> Result<(), ArrowError> {
-        for staged in self.contents.stages.remove(&transaction).unwrap_or_default() {
+        for staged in self.contents.take_stage(transaction) {
             self.staged_bytes -= staged.bytes;
             let StagedRows { mut batch, command, bytes, .. } = staged;
             if let Some(left) = own.left(&batch, |_| Origin::Stage(transaction, command, None))? {
@@ -123,7 +131,7 @@ impl Memtable {
                 batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
                 self.rows -= (before - batch.num_rows()) as u64;
             }
-            self.push(CommittedRows { batch, commits: Commits::All(commit), bytes, findings: RefCell::default() });
+            self.push(batch, Commits::All(commit), bytes);
             if self.small_tail >= SMALL_BATCHES_MAX {
                 self.merge_small_tail()?;
             }
@@ -132,7 +140,7 @@ impl Memtable {
     }
 
     pub fn discard(&mut self, transaction: TransactionId) {
-        for staged in self.contents.stages.remove(&transaction).unwrap_or_default() {
+        for staged in self.contents.take_stage(transaction) {
             self.staged_bytes -= staged.bytes;
             self.bytes -= staged.bytes;
             self.rows -= staged.batch.num_rows() as u64;
@@ -141,14 +149,14 @@ impl Memtable {
 
     /// Removes the rows that the transaction staged from this command on.
     pub fn discard_from(&mut self, transaction: TransactionId, from: CommandId) {
-        let Some(stage) = self.contents.stages.get_mut(&transaction) else { return };
-        for staged in stage.extract_if(.., |staged| staged.command >= from) {
+        for staged in self.contents.take_stage(transaction) {
+            if staged.command < from {
+                self.contents.put_staged(transaction, staged);
+                continue;
+            }
             self.staged_bytes -= staged.bytes;
             self.bytes -= staged.bytes;
             self.rows -= staged.batch.num_rows() as u64;
-        }
-        if stage.is_empty() {
-            self.contents.stages.remove(&transaction);
         }
     }
 
@@ -174,9 +182,9 @@ impl Memtable {
                 Outcome::Undecided => {}
             }
         }
-        self.contents.committed.extend(since.contents.committed);
+        since.contents.committed.into_iter().for_each(|rows| self.push(rows.batch, rows.commits, rows.bytes));
         for (transaction, staged) in since.contents.stages {
-            self.contents.stages.entry(transaction).or_default().extend(staged);
+            staged.into_iter().for_each(|staged| self.contents.put_staged(transaction, staged));
         }
         self.staged_bytes += since.staged_bytes;
         self.small_tail = 0;
@@ -200,7 +208,7 @@ impl Memtable {
 
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.contents.look_ups.bytes()
     }
 
     #[must_use]
@@ -218,9 +226,10 @@ impl Memtable {
         self.rows += batch.num_rows() as u64;
     }
 
-    fn push(&mut self, rows: CommittedRows) {
-        self.small_tail = if rows.batch.num_rows() < SMALL_ROWS { self.small_tail + 1 } else { 0 };
-        self.contents.committed.push(rows);
+    fn push(&mut self, batch: RecordBatch, commits: Commits, bytes: usize) {
+        self.small_tail = if batch.num_rows() < SMALL_ROWS { self.small_tail + 1 } else { 0 };
+        let first = self.contents.committed.last().map_or(0, Numbered::end);
+        self.contents.committed.push(CommittedRows { batch, commits, first, bytes, findings: RefCell::default() });
     }
 
     fn merge_small_tail(&mut self) -> Result<(), ArrowError> {
@@ -233,9 +242,14 @@ impl Memtable {
         committed.truncate(committed.len() - self.small_tail);
         self.bytes -= before - bytes;
         self.small_tail = 0;
-        self.push(CommittedRows { batch, commits: Commits::Each(commits), bytes, findings: RefCell::default() });
+        self.push(batch, Commits::Each(commits), bytes);
         Ok(())
     }
+}
+
+fn push_staged(stage: &mut Vec<StagedRows>, batch: RecordBatch, command: CommandId, bytes: usize) {
+    let first = stage.last().map_or(0, Numbered::end);
+    stage.push(StagedRows { batch, command, first, bytes, findings: RefCell::default() });
 }
 
 /// Merges the small batches of one command at the end of a stage; returns the bytes saved.
@@ -250,7 +264,7 @@ fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
     let batch = concat_batches(&tail[0].batch.schema(), tail.iter().map(|rows| &rows.batch))?;
     let before: usize = tail.iter().map(|rows| rows.bytes).sum();
     let bytes = batch.get_array_memory_size().min(before);
-    stage.push(StagedRows { batch, command, bytes, findings: RefCell::default() });
+    push_staged(stage, batch, command, bytes);
     Ok(before - bytes)
 }
 
@@ -277,7 +291,7 @@ impl Frozen {
 
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.contents.look_ups.bytes()
     }
 
     #[must_use]
@@ -300,6 +314,26 @@ impl CommittedRows {
             Commits::Each(commits) if commits.iter().all(|commit| view.sees(Ts(*commit))) => Seen::All,
             Commits::Each(commits) => Seen::Some(commits.iter().map(|commit| view.sees(Ts(*commit))).collect()),
         }
+    }
+}
+
+impl Numbered for CommittedRows {
+    fn first(&self) -> usize {
+        self.first
+    }
+
+    fn batch(&self) -> &RecordBatch {
+        &self.batch
+    }
+}
+
+impl Numbered for StagedRows {
+    fn first(&self) -> usize {
+        self.first
+    }
+
+    fn batch(&self) -> &RecordBatch {
+        &self.batch
     }
 }
 
@@ -329,7 +363,10 @@ impl Contents {
     ) -> Result<Vec<RecordBatch>, ArrowError> {
         let Reading { view, columns, bounds, .. } = *reading;
         let mut visible = Vec::new();
-        let mut add = |batch: &RecordBatch, seen: Option<BooleanBuffer>, left: Option<BooleanBuffer>| {
+        let add = |visible: &mut Vec<RecordBatch>,
+                   batch: &RecordBatch,
+                   seen: Option<BooleanBuffer>,
+                   left: Option<BooleanBuffer>| {
             let rows = match (seen, left) {
                 (Some(seen), Some(left)) => Some(&seen & &left),
                 (seen, left) => seen.or(left),
@@ -344,7 +381,9 @@ impl Contents {
             });
             Ok::<_, ArrowError>(())
         };
-        for rows in &self.committed {
+        let origin =
+            |rows: &CommittedRows, row| Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(Origin::Committed);
+        for rows in self.look_ups.find((None, &self.committed), reading, origin, &mut visible)? {
             let mut findings = rows.findings.borrow_mut();
             if !findings.may_match(&rows.batch, bounds) {
                 continue;
@@ -355,19 +394,26 @@ impl Contents {
                 Seen::Some(mask) => Some(mask),
             };
             let left = findings.left(&rows.batch, reading, |row| Origin::Committed(rows.commits.get(row)))?;
-            add(&rows.batch, seen, left)?;
+            add(&mut visible, &rows.batch, seen, left)?;
         }
         for (transaction, stage) in &self.stages {
             let outcome = outcome(*transaction);
+            if !view.sees_stage(*transaction, CommandId(0), outcome) {
+                continue;
+            }
             let commit = match outcome {
                 Outcome::Committed(commit) => Some(commit),
                 Outcome::Undecided | Outcome::Aborted => view.resolved.get(transaction).copied(),
             };
-            for staged in stage.iter().filter(|staged| view.sees_stage(*transaction, staged.command, outcome)) {
-                let origin = Origin::Stage(*transaction, staged.command, commit);
+            let origin = |staged: &StagedRows, _| {
+                let is_seen = view.sees_stage(*transaction, staged.command, outcome);
+                is_seen.then_some(Origin::Stage(*transaction, staged.command, commit))
+            };
+            for staged in self.look_ups.find((Some(*transaction), stage), reading, origin, &mut visible)? {
+                let Some(origin) = origin(staged, 0) else { continue };
                 let mut findings = staged.findings.borrow_mut();
                 if findings.may_match(&staged.batch, bounds) {
-                    add(&staged.batch, None, findings.left(&staged.batch, reading, |_| origin)?)?;
+                    add(&mut visible, &staged.batch, None, findings.left(&staged.batch, reading, |_| origin)?)?;
                 }
             }
         }
@@ -379,7 +425,18 @@ impl Contents {
         self.committed.is_empty() && self.stages.is_empty()
     }
 
+    fn take_stage(&mut self, transaction: TransactionId) -> Vec<StagedRows> {
+        self.look_ups.forget(transaction);
+        self.stages.remove(&transaction).unwrap_or_default()
+    }
+
+    fn put_staged(&mut self, transaction: TransactionId, staged: StagedRows) {
+        let stage = self.stages.entry(transaction).or_default();
+        stage.push(StagedRows { first: stage.last().map_or(0, Numbered::end), ..staged });
+    }
+
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
+        self.look_ups = LookUps::default();
         for rows in &mut self.committed {
             rows.batch = to_schema(&rows.batch, from, to)?;
             rows.findings.take();

@@ -250,7 +250,7 @@ impl Replica {
     /// Forgets deletions whose rows were removed.
     pub fn forget_deletions(&mut self, is_purged: impl Fn(Lsn) -> bool) {
         let horizon = self.state.horizon;
-        for (_, purged) in self.state.deletions.extract_if(.., |(lsn, _)| is_purged(*lsn)) {
+        for (_, purged) in self.state.deletions.forget(is_purged) {
             assert!(purged.commit().is_some_and(|commit| commit <= horizon), "a snapshot can still see purged rows");
             self.state.deletion_bytes -= purged.rows.memory_bytes();
         }

@@ -53,6 +53,13 @@ pub struct SortKey {
     pub time: Option<ColumnId>,
 }
 
+impl SortKey {
+    #[must_use]
+    pub fn has(&self, column: ColumnId) -> bool {
+        self.time == Some(column) || self.segment_by.contains(&column)
+    }
+}
+
 /// Counters of one scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScanStatistics {
@@ -63,5 +70,7 @@ pub struct ScanStatistics {
     pub segments_pruned: u64,
     pub row_groups_scanned: u64,
     pub row_groups_pruned: u64,
+    /// The pruned row groups that only the filter of an index has ruled out.
+    pub row_groups_filtered: u64,
     pub bytes_read: u64,
 }

@@ -40,6 +40,7 @@ mod rewrite;
 mod compact;
 mod compress;
 mod purge;
+mod indexing;
 mod restamp;
 
 mod capture;
@@ -62,7 +63,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 use glommio::Latency;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TableId, TransactionId, Ts};
 
 use self::budget::ScanBudget;
 use self::chunk::Chunk;
@@ -79,6 +80,7 @@ use self::residence::Removals;
 use crate::deletion::DeletedRows;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
+use crate::index::Indexes;
 use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
 use crate::pace::PREEMPT_TIMER;
 use crate::pace::executor::{Queue, Task};
@@ -131,6 +133,8 @@ struct Inner<D: Disk> {
     disk: D,
     wal: Wal<D>,
     chunks: RefCell<BTreeMap<ChunkId, Rc<Chunk<D>>>>,
+    /// The tables that have keys or indexes.
+    indexes: RefCell<BTreeMap<TableId, Rc<Indexes>>>,
     life: Lifecycle,
     /// Whether the disk was full at the last try.
     is_disk_full: Cell<bool>,
@@ -177,6 +181,7 @@ impl<D: Disk> Shard<D> {
             wal: recovered.wal,
             stages: Stages::new(recovered.past, recovered.chunks.values()),
             chunks: RefCell::new(recovered.chunks),
+            indexes: RefCell::default(),
             life: Lifecycle::default(),
             commits: CommitQueue::default(),
             outbox: Outbox::default(),
@@ -449,6 +454,10 @@ impl<D: Disk> Inner<D> {
     fn chunk(&self, chunk: ChunkId) -> Result<Rc<Chunk<D>>, Refusal> {
         let found = self.chunks.borrow().get(&chunk).cloned();
         found.ok_or(Refusal::NotPrimary { chunk, known: CatalogVersion(0) })
+    }
+
+    fn indexes_of(&self, table: TableId) -> Rc<Indexes> {
+        self.indexes.borrow().get(&table).cloned().unwrap_or_default()
     }
 
     /// Chunks whose manifest must be there at the next start.

@@ -1,9 +1,9 @@
 //! Two real shards as the replicas of one chunk, beside a model of its rows. Clients insert, delete, update and reload
 //! rows of a few distinct values, with savepoints and long snapshots. Flushes, compactions, compressions, purges,
-//! copies and dropped columns run between them, and the power fails at any disk operation.
+//! copies, new indexes and dropped columns run between them, and the power fails at any disk operation.
 //!
 //! The model only counts: a snapshot has the rows that the commits up to it added, less those that they removed. Every
-//! read must equal that, and at the end so must each replica alone.
+//! scan and look-up must equal that, and at the end so must each replica alone.
 //!
 //! A run with backups has two chunks. Each backup is restored into a new cluster, which must equal the model as well.
 

@@ -19,7 +19,9 @@ fn all_reads_and_each_replica_agree_with_the_model() {
     if runs.len() >= 100 {
         use Activity::*;
         let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot];
-        for activity in ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut]) {
+        for activity in
+            ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
+        {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }
     }

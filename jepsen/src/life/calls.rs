@@ -7,7 +7,7 @@ use futures::SinkExt;
 
 use super::model::{Row, Table};
 use super::schema::DEVICES_PER_TENANT;
-use super::script::Step;
+use super::script::{DEVICES, Step, VALUES};
 use crate::lab::Session;
 
 /// SQLSTATEs after which nothing was applied: those of R25, of a deadlock, a lock's timeout and an old snapshot.
@@ -84,10 +84,27 @@ pub async fn query(session: &Session, statement: &str) -> Result<Vec<Vec<String>
 
 /// All rows of a tenant, from one snapshot.
 pub async fn read_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
-    let parts = Table::ALL.map(|table| {
-        let (time, own) = (if table.has_time() { "time" } else { "0" }, owned("device", first_device));
-        format!("SELECT {}, device, {time} AS time, value FROM {table} WHERE {own}", table as usize)
-    });
+    read_parts(session, &Table::ALL.map(|table| (table, owned("device", first_device)))).await
+}
+
+/// The same rows, by single values of keys and of the columns that have an index now and then.
+pub async fn look_up_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
+    let mut parts = vec![(Table::Tenants, format!("device = {first_device}"))];
+    parts.extend((first_device..first_device + DEVICES).map(|device| (Table::Devices, format!("device = {device}"))));
+    for table in [Table::Readings, Table::Events] {
+        parts
+            .extend((0..VALUES).map(|value| (table, format!("value = {value} AND {}", owned("device", first_device)))));
+    }
+    read_parts(session, &parts).await
+}
+
+/// The rows of tables that meet conditions, at one snapshot.
+async fn read_parts(session: &Session, parts: &[(Table, String)]) -> Result<Vec<Row>, Failure> {
+    let part = |(table, condition): &(Table, String)| {
+        let time = if table.has_time() { "time" } else { "0" };
+        format!("SELECT {}, device, {time} AS time, value FROM {table} WHERE {condition}", *table as usize)
+    };
+    let parts: Vec<String> = parts.iter().map(part).collect();
     let parse = |texts: &[String]| {
         let number = |column: usize| texts.get(column)?.parse::<i64>().ok();
         let table = *Table::ALL.get(usize::try_from(number(0)?).ok()?)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::application::{Application, Connection, Tenant};
-use super::calls::{Failure, owned, query, read_rows};
+use super::calls::{Failure, look_up_rows, owned, query, read_rows};
 use super::model::{Anomaly, differences};
 use super::schema::{AGGREGATES, Aggregate, BUCKET_TICKS, CONSTRAINTS, EVENT_TICKS};
 use crate::lab::Session;
@@ -25,6 +25,16 @@ impl Application {
             Ok(())
         };
         self.call(connection, "check of rows", check).await
+    }
+
+    pub async fn check_look_ups(&self, connection: &mut Connection, tenant: &Tenant) -> Result<(), Failure> {
+        let check = async |session: &Session| {
+            let version = tenant.model.borrow().version();
+            let seen = look_up_rows(session, tenant.first_device).await?;
+            self.report(tenant.model.borrow().judge(version, &seen, self.kept_from()));
+            Ok(())
+        };
+        self.call(connection, "check of look-ups", check).await
     }
 
     pub async fn check_constraints(&self, connection: &mut Connection) -> Result<(), Failure> {

@@ -16,6 +16,8 @@ use crate::lab::Session;
 
 /// The share of a writer's turns in which it checks the aggregates, and of a reader's for the constraints.
 const DEAR_CHECKS: f64 = 0.05;
+/// The share of a reader's other turns in which it asks for the rows by keys and indexes.
+const LOOK_UPS: f64 = 0.3;
 const TICK: Duration = Duration::from_secs(1);
 /// Pause between two chores. Each change of columns purges its table, so the purge by age needs time between them.
 const CHORE_PAUSE: Duration = Duration::from_secs(2);
@@ -44,10 +46,13 @@ impl Application {
         let connection = &mut Connection::new(number);
         while !self.is_stopped.get() {
             let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
+            let tenant = &self.tenants[random.random_range(0..self.tenants.len())];
             _ = if random.random_bool(DEAR_CHECKS) {
                 self.check_constraints(connection).await
+            } else if random.random_bool(LOOK_UPS) {
+                self.check_look_ups(connection, tenant).await
             } else {
-                self.check_rows(connection, &self.tenants[random.random_range(0..self.tenants.len())]).await
+                self.check_rows(connection, tenant).await
             };
             sleep_until(next).await;
         }
@@ -71,7 +76,10 @@ impl Application {
                 sleep(CHORE_PAUSE).await;
                 _ = match chore {
                     _ if self.is_stopped.get() => return,
-                    0 => self.add_column(connection, table, round % 2 == 1).await,
+                    0 => {
+                        _ = self.execute(connection, "index", &change_index(table, round % 6 < 3)).await;
+                        self.add_column(connection, table, round % 2 == 1).await
+                    }
                     1 => self.execute(connection, "decompression", DECOMPRESS).await,
                     2 => self.execute(connection, "ALTER TABLE", &drop_column(table)).await,
                     3 => self.check_jobs(connection).await,
@@ -145,6 +153,14 @@ impl Application {
 
 /// The compression policy undoes this.
 const DECOMPRESS: &str = "SELECT decompress_chunk(c, true) FROM show_chunks('events', older_than => 8) c";
+
+fn change_index(table: Table, is_wanted: bool) -> String {
+    if is_wanted {
+        format!("CREATE INDEX IF NOT EXISTS {table}_by_value ON {table} (value)")
+    } else {
+        format!("DROP INDEX IF EXISTS {table}_by_value")
+    }
+}
 
 fn drop_column(table: Table) -> String {
     format!("ALTER TABLE {table} DROP COLUMN IF EXISTS extra")

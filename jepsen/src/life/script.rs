@@ -10,8 +10,8 @@ use super::model::{Row, Table};
 use super::schema::{BUCKET_TICKS, EVENT_TICKS, KEPT_TICKS, WRITTEN_TICKS, note};
 
 /// Devices that a tenant uses at most.
-const DEVICES: i64 = 6;
-const VALUES: i64 = 3;
+pub const DEVICES: i64 = 6;
+pub const VALUES: i64 = 3;
 /// Events of a tenant above which it deletes instead of adding. This bounds the data.
 const EVENTS_MAX: usize = 300;
 const BATCH_ROWS_MAX: usize = 40;

@@ -10,8 +10,8 @@ use serde::Deserialize;
 /// Tasks that must run beside the policies.
 const REQUIRED: [&str; 8] =
     ["flush", "compaction", "compression", "purge", "scrub", "log recycling", "catalog image", "chunk removal"];
-/// Tasks that must run in a life with backups.
-const OF_BACKUPS: [&str; 3] = ["backup", "backup collector", "restore"];
+/// Tasks that must run too, except in an older release.
+const NEWER: [&str; 4] = ["backup", "backup collector", "restore", "indexing"];
 
 pub struct Tasks {
     /// Runs by task. A task that must run has an entry from the start.
@@ -37,8 +37,8 @@ impl Tasks {
         Self { counts: names.map(|name| (name, 0)).collect(), damaged: 0, policies, read_bytes: BTreeMap::new() }
     }
 
-    pub fn require_backups(&mut self) {
-        self.counts.extend(OF_BACKUPS.map(|name| (name.to_owned(), 0)));
+    pub fn require_newer(&mut self) {
+        self.counts.extend(NEWER.map(|name| (name.to_owned(), 0)));
     }
 
     /// Counts the whole lines that a log has gained since the last call.

@@ -1,11 +1,12 @@
 //! Finds rows of a table that may have given values, to check constraints. The plan is built by hand because planning
 //! SQL would delay every single-row statement.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray};
-use arrow::compute::{SortOptions, sort_to_indices};
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::array::{ArrayRef, AsArray, BinaryArray};
+use arrow::compute::{SortOptions, cast, max, min, sort_to_indices};
+use arrow::datatypes::{DataType, Float64Type, Int64Type, SchemaRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{binary, col, in_list, lit};
@@ -13,16 +14,18 @@ use datafusion::physical_expr::utils::reassign_expr_columns;
 use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExecBuilder;
-use meridian_proto::SqlType;
+use meridian_fragment::{ALTERNATIVES_MAX, numeric_key};
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::with_short_numbers;
 use meridian_proto::packed::Packed;
+use meridian_proto::{SqlType, numeric};
 
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::push_down::for_shards;
 use crate::table::{TableReader, leaf_of};
 
-/// Maximum number of values that are searched one by one. More of them are searched as a range.
+/// Maximum number of values that are searched one by one in a hypertable, whose rows their times find. More of them are
+/// searched as a range.
 const VALUES_MAX: usize = 16;
 
 /// A plan for all rows whose columns at `positions` have one of `values`. It may also return other rows, whose values
@@ -46,7 +49,9 @@ pub fn rows_like(
             _ => false,
         };
         if !is_written_freely {
-            predicates.extend(predicates_of(&schema, *position, values)?);
+            let is_scattered = table.hypertable().is_none() && !is_dense(values)?;
+            let listed_max = if is_scattered { ALTERNATIVES_MAX } else { VALUES_MAX };
+            predicates.extend(predicates_of(&schema, *position, values, listed_max)?);
         }
     }
     let leaf = leaf_of(table, &schema, is_narrow.then_some(positions))?;
@@ -63,23 +68,55 @@ pub fn rows_like(
     Ok(Some(Arc::new(RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?)))
 }
 
-fn predicates_of(schema: &SchemaRef, position: usize, values: &ArrayRef) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+/// Whether values are integers whose range has few others, as the keys from a sequence.
+fn is_dense(values: &ArrayRef) -> Result<bool> {
+    if values.len() <= VALUES_MAX || !values.data_type().is_integer() {
+        return Ok(false);
+    }
+    let numbers = cast(values, &DataType::Int64)?;
+    let numbers = numbers.as_primitive::<Int64Type>();
+    Ok(min(numbers).zip(max(numbers)).is_some_and(|(least, most)| most.abs_diff(least) / 2 < values.len() as u64))
+}
+
+/// The distinct values other than NULL.
+fn distinct(values: &ArrayRef) -> Result<Vec<ScalarValue>> {
+    let (mut listed, mut seen) = (Vec::new(), HashSet::new());
+    for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
+        let value = ScalarValue::try_from_array(values, row)?;
+        listed.extend(seen.insert(value.clone()).then_some(value));
+    }
+    Ok(listed)
+}
+
+/// Whether SQL takes other bits for equal to one of these values.
+fn has_other_spellings(values: &ArrayRef) -> Result<bool> {
+    if !values.data_type().is_floating() {
+        return Ok(matches!(values.data_type(), DataType::Interval(_)));
+    }
+    let floats = cast(values, &DataType::Float64)?;
+    Ok(floats.as_primitive::<Float64Type>().iter().flatten().any(|value| value == 0.0 || value.is_nan()))
+}
+
+fn predicates_of(
+    schema: &SchemaRef,
+    position: usize,
+    values: &ArrayRef,
+    listed_max: usize,
+) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
     let column = col(schema.field(position).name(), schema)?;
-    // Equal numbers of these types may have different representations, so they are not compared here.
-    let is_written_freely =
-        values.data_type().is_floating() || matches!(values.data_type(), DataType::LargeBinary | DataType::Interval(_));
-    if is_written_freely || values.len() - values.null_count() == 0 {
+    if values.len() == values.null_count() || has_other_spellings(values)? {
         return Ok(Vec::new());
     }
-    if values.len() <= VALUES_MAX {
-        let mut listed: Vec<ScalarValue> = Vec::new();
-        for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
-            let value = ScalarValue::try_from_array(values, row)?;
-            if !listed.contains(&value) {
-                listed.push(value);
-            }
+    let (column, values) = match values.as_binary_opt::<i64>() {
+        Some(numerics) => {
+            let keys: BinaryArray = numerics.iter().map(|value| value.map(numeric::key)).collect();
+            (numeric_key(column), Arc::new(keys) as ArrayRef)
         }
-        return Ok(vec![match <[ScalarValue; 1]>::try_from(listed) {
+        None => (column, Arc::clone(values)),
+    };
+    let values = &values;
+    if values.len() <= listed_max {
+        return Ok(vec![match <[ScalarValue; 1]>::try_from(distinct(values)?) {
             Ok([value]) => binary(column, Operator::Eq, lit(value), schema)?,
             Err(listed) => in_list(column, listed.into_iter().map(lit).collect(), &false, schema)?,
         }]);

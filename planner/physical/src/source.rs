@@ -127,6 +127,7 @@ impl Traffic {
         sum.segments_pruned += more.segments_pruned;
         sum.row_groups_scanned += more.row_groups_scanned;
         sum.row_groups_pruned += more.row_groups_pruned;
+        sum.row_groups_filtered += more.row_groups_filtered;
         sum.bytes_read += more.bytes_read;
         sum.elapsed_us += more.elapsed_us;
     }

@@ -38,6 +38,7 @@ mod gapfill;
 mod import;
 mod hangs;
 mod hypertables;
+mod indexes;
 mod jobs;
 mod joins;
 mod keys;

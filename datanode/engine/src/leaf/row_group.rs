@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use arrow::array::BooleanBufferBuilder;
-use arrow::array::{Array, ArrayRef, BooleanArray, UInt32Array, new_empty_array};
+use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take};
 use meridian_proto::rows::bits_of;
@@ -23,9 +23,10 @@ use super::runs::Runs;
 use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
+use crate::index::{Sought, hashes_of};
 use crate::pace::breathe_reading;
 use crate::scan::{Bound, Ends, Series, Value};
-use crate::segment::SegmentReader;
+use crate::segment::{RowGroupRows, SegmentReader};
 use crate::visibility::View;
 
 /// Rows that a predicate tests without a pause.
@@ -130,11 +131,49 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Like [`Self::rows`], for these rows only. `known`: the series directory, if the caller has it.
     pub(super) async fn rows_among(
         &self,
-        mut rows: RowRanges,
+        rows: RowRanges,
         columns: &[Column],
         predicates: &[SeriesPredicate],
         known: Option<&Rc<Runs>>,
     ) -> Result<Found, EngineError> {
+        let (left, runs) = self.narrow(rows, columns, predicates, known).await?;
+        self.gather(columns, runs.as_deref(), left).await
+    }
+
+    /// The visible rows that may have the sought values, with all columns; `None` if they are more than `rows_max`.
+    pub async fn few_rows(&self, sought: &Sought, rows_max: usize) -> Result<Option<RowGroupRows>, EngineError> {
+        let (mut left, _) = self.narrow(RowRanges::all(self.row_count()), &[], &[], None).await?;
+        for of in &sought.columns {
+            let column = &self.schema.columns[of.position];
+            if left.rows.count() > 1 && (of.values.len() > 1 || !left.is_exact) {
+                self.load_rows(std::slice::from_ref(column), &mut left).await?;
+                let hashes = left.columns.get(column.id).and_then(hashes_of).ok_or_else(|| missing_column(column))?;
+                left.keep(&hashes.into_iter().map(|hash| of.has(hash)).collect())?;
+            }
+        }
+        if !left.rows.is_empty() {
+            self.hide_unseen(&mut left).await?;
+        }
+        let (rows, bytes_read) = (left.rows, left.columns.bytes_read);
+        if rows.count() > rows_max {
+            return Ok(None);
+        }
+        if rows.is_empty() {
+            let batch = RecordBatch::new_empty(self.schema.arrow());
+            return Ok(Some(RowGroupRows { batch, commits: None, bytes_read }));
+        }
+        let read = self.reader.read_ranges(self.row_group, &self.schema.columns, rows.as_slice(), &breathe_reading);
+        read.await.map(|read| Some(RowGroupRows { bytes_read: read.bytes_read + bytes_read, ..read }))
+    }
+
+    /// Those of the rows that bounds and predicates leave, and the series directory if it was needed.
+    async fn narrow(
+        &self,
+        mut rows: RowRanges,
+        columns: &[Column],
+        predicates: &[SeriesPredicate],
+        known: Option<&Rc<Runs>>,
+    ) -> Result<(Narrowed, Option<Rc<Runs>>), EngineError> {
         let mut loaded = Loaded::default();
         let open = self.open_bounds();
         let (by_series, by_row) = self.split_bounds(&open);
@@ -164,7 +203,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let by_row = self.narrow_by_time(&mut left, by_row).await?;
         self.narrow_by_predicates(&mut left, columns, predicates).await?;
         self.narrow_by_row(&mut left, by_row).await?;
-        self.gather(columns, runs.as_deref(), left).await
+        Ok((left, runs))
     }
 
     /// The predicates that the series directory can answer, with the positions of their columns in it.

@@ -90,7 +90,7 @@ impl From<&ReplicaState> for StateV3 {
             settled: state.settled.iter().map(SettledV3::of).collect(),
             ended: state.ended.iter().map(EndedV3::of).collect(),
             decisions: state.decisions.values().map(DecisionV3::of).collect(),
-            deletions: state.deletions.iter().map(DeletionV3::of).collect(),
+            deletions: state.deletions.all().iter().map(DeletionV3::of).collect(),
             invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
             wish: state.wish.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
         }
@@ -117,7 +117,7 @@ impl StateV3 {
             ended: self.ended.iter().map(EndedV3::restore).collect(),
             decisions: self.decisions.iter().map(DecisionV3::restore).collect(),
             deletion_bytes: deletions.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum(),
-            deletions,
+            deletions: deletions.into_iter().collect(),
             invalidations: Invalidations(ranges.collect()),
             wish: wish.map(|(lsn, order)| CompressionWish { lsn, order }),
         }

@@ -1,6 +1,7 @@
-//! Facts about one batch in memory that readers have computed, cached for the next reader. Without them every lookup of
-//! a key would read the whole memtable, and match it with every deletion again.
+//! Facts about one batch in memory that readers have computed, cached for the next reader. Without them every scan
+//! would read the whole memtable, and match it with every deletion again.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch};
@@ -13,6 +14,8 @@ use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, Lsn};
 
 use crate::deletion::{Candidates, Deletion, Origin};
+use crate::deletion_list::{DeletionList, RowsHit, Span};
+use crate::index::Sought;
 use crate::scan::{Bound, Value};
 use crate::visibility::View;
 
@@ -22,8 +25,11 @@ pub struct Reading<'a> {
     pub columns: &'a [usize],
     /// Ranges of values, for pruning only.
     pub bounds: &'a [Bound],
-    /// All deletions of the chunk, in the order of its log.
-    pub deletions: &'a [(Lsn, Rc<Deletion>)],
+    /// Values of indexed columns, for pruning only.
+    pub sought: Option<&'a Sought>,
+    /// Number of rows that indexes have spared the reader.
+    pub skipped: Cell<usize>,
+    pub deletions: &'a DeletionList,
     pub schema: &'a TableSchema,
     pub time: Option<ColumnId>,
 }
@@ -58,9 +64,10 @@ impl Findings {
         reading: &Reading<'_>,
         origin: impl Fn(usize) -> Origin,
     ) -> Result<Option<BooleanBuffer>, ArrowError> {
-        if let Some((newest, _)) = reading.deletions.last().filter(|(newest, _)| *newest > self.upto) {
-            self.match_deletions(batch, reading, origin)?;
-            self.upto = *newest;
+        let fresh = Span { after: self.upto, upto: reading.deletions.newest() };
+        if fresh.after < fresh.upto {
+            self.match_deletions(batch, reading, fresh, origin)?;
+            self.upto = fresh.upto;
         }
         let mut seen = self.hits.iter().filter(|(deletion, _)| deletion.is_seen(reading.view)).peekable();
         if seen.peek().is_none() {
@@ -76,12 +83,13 @@ impl Findings {
         &mut self,
         batch: &RecordBatch,
         reading: &Reading<'_>,
+        fresh: Span,
         origin: impl Fn(usize) -> Origin,
     ) -> Result<(), ArrowError> {
-        let fresh = &reading.deletions[reading.deletions.partition_point(|(lsn, _)| *lsn <= self.upto)..];
+        let matching = reading.deletions.matching(fresh, batch.num_rows());
         let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
         let mut candidates = Candidates::try_new(batch, reading.schema, reading.time)?;
-        for (_, deletion) in fresh.iter().filter(|(_, deletion)| deletion.rows.overlaps(times)) {
+        for (_, deletion) in matching.singly.iter().filter(|(_, deletion)| deletion.rows.overlaps(times)) {
             if let Some(wanted) = deletion.rows.hashes.as_ref().filter(|wanted| wanted.len() <= batch.num_rows()) {
                 if self.fingerprints.is_empty() {
                     self.fingerprints = candidates.hashes()?.iter().map(|hash| *hash as u32).collect();
@@ -91,17 +99,26 @@ impl Findings {
                     continue;
                 }
             }
-            let mut rows = candidates.hits(deletion, &origin)?;
-            rows.retain(|row| !self.was_gone(*row, deletion));
-            if !rows.is_empty() {
-                // The list began with all rows of the batch, and stays until the flush.
-                rows.shrink_to_fit();
-                self.last_hit.resize(batch.num_rows(), u32::MAX);
-                rows.iter().for_each(|row| self.last_hit[*row as usize] = self.hits.len() as u32);
-                self.hits.push((Rc::clone(deletion), rows));
-            }
+            self.add(deletion, candidates.hits(deletion, &origin)?, batch);
+        }
+        let is_in_time = |deletion: &Deletion| deletion.rows.overlaps(times);
+        if matching.is_by_row && reading.deletions.has_any(fresh, is_in_time) {
+            let mut hits = RowsHit::new();
+            reading.deletions.hits_by_row(fresh, (&mut candidates, 0..batch.num_rows()), &origin, &mut hits)?;
+            hits.into_values().for_each(|(deletion, rows)| self.add(&deletion, rows, batch));
         }
         Ok(())
+    }
+
+    fn add(&mut self, deletion: &Rc<Deletion>, mut rows: Vec<u32>, batch: &RecordBatch) {
+        rows.retain(|row| !self.was_gone(*row, deletion));
+        if !rows.is_empty() {
+            // The list began with all rows of the batch, and stays until the flush.
+            rows.shrink_to_fit();
+            self.last_hit.resize(batch.num_rows(), u32::MAX);
+            rows.iter().for_each(|row| self.last_hit[*row as usize] = self.hits.len() as u32);
+            self.hits.push((Rc::clone(deletion), rows));
+        }
     }
 
     /// Whether the deletion's statement saw the row deleted. A deletion also names all former versions with the same

@@ -13,6 +13,7 @@ use meridian_proto::schema::TableSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Commits;
+use crate::order::{Keys, RowOrder, sorted_rows};
 use crate::pace::breathe;
 use crate::scan::SortKey;
 
@@ -48,6 +49,16 @@ pub async fn sorted(rows: Unsorted, schema: &TableSchema, sort: &SortKey) -> Res
     let series = series_of(&rows, &segment_by).await?;
     let order = order_of(&rows, time, &series).await?;
     Ok(Sorted { rows, order, at: 0 })
+}
+
+/// Sorts the rows in any order, by comparing them.
+pub async fn sorted_by(rows: Unsorted, schema: &TableSchema, order: &RowOrder) -> Result<Sorted, ArrowError> {
+    let (keys, mut of_batches) = (Keys::new(order, schema)?, Vec::with_capacity(rows.batches.len()));
+    for batch in &rows.batches {
+        of_batches.push(keys.of(batch).await?);
+    }
+    let counts: Vec<usize> = rows.batches.iter().map(RecordBatch::num_rows).collect();
+    Ok(Sorted { order: sorted_rows(&of_batches, &counts).await, rows, at: 0 })
 }
 
 impl Sorted {

@@ -9,6 +9,7 @@ use meridian_proto::{ColumnId, ProducerId, SchemaVersion, Sequence, SqlType};
 
 use super::sort::{Unsorted, sorted};
 use super::*;
+use crate::deletion_list::{DeletionList, Deletions};
 use crate::scan::SortKey;
 use crate::testing::run;
 
@@ -28,7 +29,7 @@ fn schema() -> TableSchema {
 }
 
 fn none(schema: &TableSchema) -> Deletions<'_> {
-    Deletions { seen: Vec::new(), schema, time: None }
+    Deletions::new(Vec::new(), schema, None)
 }
 
 fn key() -> SortKey {
@@ -94,7 +95,16 @@ fn many_rows_are_sorted_as_a_plain_sort_would() {
 }
 
 fn seen(memtable: &Memtable, view: &View) -> Vec<i64> {
-    let reading = super::Reading { view, columns: &[2], bounds: &[], deletions: &[], schema: &schema(), time: None };
+    let reading = super::Reading {
+        view,
+        columns: &[2],
+        bounds: &[],
+        sought: None,
+        skipped: 0.into(),
+        deletions: &DeletionList::default(),
+        schema: &schema(),
+        time: None,
+    };
     let batches = memtable.contents().visible(&reading, |_| Outcome::Undecided).unwrap();
     batches.iter().flat_map(|batch| values(batch, 0)).collect()
 }

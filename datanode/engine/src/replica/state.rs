@@ -10,6 +10,7 @@ use meridian_proto::{ChunkId, CommandId, Lsn, ProducerId, SchemaVersion, Sequenc
 
 use super::invalidations::{Invalidations, hull};
 use crate::deletion::Deletion;
+use crate::deletion_list::DeletionList;
 use crate::order::RowOrder;
 use crate::record::{Body, LogRecord, RowsBody, Standing};
 use crate::settled::Settled;
@@ -29,8 +30,8 @@ pub struct ReplicaState {
     pub ended: BTreeMap<TransactionId, Ended>,
     /// Decisions of this chunk that some participant may not have logged yet (R11).
     pub decisions: BTreeMap<TransactionId, Verdict>,
-    /// Deletions whose rows are still stored, by the LSN of their records.
-    pub deletions: Vec<(Lsn, Rc<Deletion>)>,
+    /// Deletions whose rows are still stored.
+    pub deletions: DeletionList,
     /// Memory of `deletions`.
     pub deletion_bytes: usize,
     /// Least snapshot that this replica can serve (R24).
@@ -134,8 +135,7 @@ impl ReplicaState {
         let pieces = stage.iter().flat_map(|stage| &stage.pieces).map(|(number, piece)| (*number, piece.row_count));
         self.ended.insert(transaction, Ended { commit, pieces: pieces.collect() });
         let Some(commit) = commit else { return self.undo(transaction, CommandId(0)) };
-        let own = self.deletions.iter().filter(|(_, deletion)| deletion.transaction == transaction);
-        own.for_each(|(_, deletion)| deletion.set_commit(commit));
+        self.deletions.commit(transaction, commit);
         if let Some(time) = stage.and_then(|stage| stage.time) {
             self.invalidations.note(time, commit);
         }
@@ -145,12 +145,8 @@ impl ReplicaState {
         // The pieces still count, without rows: a commit names the number of all pieces that were sent.
         let pieces = self.stages.get_mut(&transaction).into_iter().flat_map(|stage| stage.pieces.values_mut());
         pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
-        let undone = self.deletions.extract_if(.., |(_, of)| of.transaction == transaction && of.command >= from);
-        for (_, deletion) in undone {
-            self.deletion_bytes -= deletion.rows.memory_bytes();
-            // Segments may have cached the rows that the deletion hits.
-            deletion.undo();
-        }
+        let undone = self.deletions.undo(transaction, from);
+        self.deletion_bytes -= undone.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum::<usize>();
     }
 
     /// Forgets the transactions that their producer reports as settled. A stage stays: only its holder ends it (R11).

@@ -95,7 +95,7 @@ impl Replica {
         let conflicts = |deletion: &Deletion| deletion.conflicts(transaction, snapshot, rows);
         let pending = self.log.pending().filter(|_| !is_planted(Bug::ConflictCheckedEarly));
         let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| deletion_of(rows));
-        if self.state.deletions.iter().any(|(_, known)| conflicts(known)) || pending.any(|new| conflicts(&new)) {
+        if self.state.deletions.conflicts(transaction, snapshot, rows) || pending.any(|new| conflicts(&new)) {
             return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
         }
         Ok(())

@@ -101,10 +101,12 @@ fn spelled(terms: &Terms) -> ArrayRef {
     take(&terms.entries, &codes, None).expect("codes lie within their dictionary")
 }
 
-/// Decodes the bytes as the footer of a file of 1 MiB.
+/// Decodes the bytes as the footer of a file of 1 MiB, in each version.
 #[doc(hidden)]
 pub fn footer_arbitrary(bytes: &[u8]) {
-    let _ = black_box(Footer::decode(bytes, 1 << 20).map(|footer| footer.memory_bytes()));
+    for version in super::UNFILTERED_VERSION..=super::SEGMENT_VERSION {
+        let _ = black_box(Footer::decode(bytes, version, 1 << 20).map(|footer| footer.memory_bytes()));
+    }
 }
 
 /// Decodes the bytes as a bundle. Byte 0 selects the statistics of a type of [`types`], or a directory if it is

@@ -6,11 +6,12 @@ use meridian_proto::types::SqlType;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
 
-use super::ROW_GROUP_ROWS_LIMIT;
 use super::encoding::Encoding;
+use super::filter::FILTER_BLOCK_BYTES;
 use super::format::HEADER_BYTES;
 use super::page::{PAGE_CHECKSUM_BYTES, PAGE_HEADER_BYTES};
 use super::zone::Zone;
+use super::{ROW_GROUP_ROWS_LIMIT, UNFILTERED_VERSION};
 
 /// The longest name of a type, `numeric(38,-37)[]` and the like. Bounds the recursion of its parser.
 const TYPE_NAME_BYTES_MAX: usize = 64;
@@ -71,7 +72,23 @@ pub struct FooterPage {
     pub zone: Zone,
 }
 
-/// The footer as the file stores it.
+/// The footer of a file with filters.
+#[derive(Clone, Debug, Archive, Serialize)]
+pub struct FooterV6 {
+    pub rest: FooterV5,
+    /// Columns that have filters, in order.
+    pub filters: Vec<FooterFilters>,
+}
+
+#[derive(Clone, Debug, Archive, Serialize)]
+pub struct FooterFilters {
+    /// Position among the footer's columns.
+    pub position: u16,
+    /// One filter for each row group.
+    pub places: Vec<FooterPlace>,
+}
+
+/// The footer of a file without filters.
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterV5 {
     pub contents: FooterContents,
@@ -122,28 +139,37 @@ pub struct SegmentSummary {
 /// A validated footer.
 pub struct Footer {
     bytes: AlignedVec,
+    has_filters: bool,
     columns: Vec<(ColumnId, SqlType)>,
 }
 
-impl FooterV5 {
+impl FooterV6 {
+    /// The bytes of the footer, in version 5 if there are no filters.
     pub fn encode(&self) -> Result<AlignedVec, rkyv::rancor::Error> {
-        rkyv::to_bytes(self)
+        if self.filters.is_empty() { rkyv::to_bytes(&self.rest) } else { rkyv::to_bytes(self) }
     }
 }
 
 impl Footer {
     /// Validates the bytes of a footer: the archive itself, then that every page lies between the header
     /// and `pages_end`.
-    pub fn decode(bytes: &[u8], pages_end: u64) -> Result<Self, String> {
+    pub fn decode(bytes: &[u8], version: u32, pages_end: u64) -> Result<Self, String> {
         let mut aligned = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
         let invalid = |error: rkyv::rancor::Error| format!("the footer is not valid: {error}");
-        let archived = rkyv::access::<ArchivedFooterV5, _>(&aligned).map_err(invalid)?;
+        let has_filters = version > UNFILTERED_VERSION;
+        let archived = if has_filters {
+            let archived = rkyv::access::<ArchivedFooterV6, _>(&aligned).map_err(invalid)?;
+            check_filters(archived, pages_end)?;
+            &archived.rest
+        } else {
+            rkyv::access::<ArchivedFooterV5, _>(&aligned).map_err(invalid)?
+        };
         check_pieces(archived, pages_end)?;
         let contents = &archived.contents;
         let columns = columns(contents)?;
         check_row_groups(contents, pages_end)?;
-        Ok(Self { bytes: aligned, columns })
+        Ok(Self { bytes: aligned, has_filters, columns })
     }
 
     /// The footer, read in place.
@@ -156,9 +182,27 @@ impl Footer {
         self.archived().pieces[row_group].as_ref()
     }
 
+    /// The columns that have filters.
+    pub fn filters(&self) -> &[ArchivedFooterFilters] {
+        self.with_filters().map_or(&[], |archived| archived.filters.as_slice())
+    }
+
+    /// The filters of the column at a position, one for each row group.
+    pub fn filters_of(&self, at: usize) -> Option<&[ArchivedFooterPlace]> {
+        self.filters().iter().find(|of| usize::from(of.position.to_native()) == at).map(|of| of.places.as_slice())
+    }
+
     fn archived(&self) -> &ArchivedFooterV5 {
-        // SAFETY: `decode` validated exactly these bytes as this type, and nothing changes them.
-        unsafe { rkyv::access_unchecked::<ArchivedFooterV5>(&self.bytes) }
+        match self.with_filters() {
+            Some(archived) => &archived.rest,
+            // SAFETY: without filters, `decode` validated exactly these bytes as this type, and nothing changes them.
+            None => unsafe { rkyv::access_unchecked::<ArchivedFooterV5>(&self.bytes) },
+        }
+    }
+
+    fn with_filters(&self) -> Option<&ArchivedFooterV6> {
+        // SAFETY: with filters, `decode` validated exactly these bytes as this type, and nothing changes them.
+        self.has_filters.then(|| unsafe { rkyv::access_unchecked::<ArchivedFooterV6>(&self.bytes) })
     }
 
     /// Columns in the order of pages.
@@ -223,6 +267,22 @@ fn check_pieces(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String>
         }
     }
     Ok(())
+}
+
+fn check_filters(footer: &ArchivedFooterV6, pages_end: u64) -> Result<(), String> {
+    let is_filter = |place: &ArchivedFooterPlace| {
+        let bytes = place.bytes.to_native() as usize;
+        is_between(place.offset.into(), place.bytes.into(), pages_end)
+            && bytes > FILTER_BLOCK_BYTES
+            && bytes % FILTER_BLOCK_BYTES == PAGE_CHECKSUM_BYTES
+    };
+    let contents = &footer.rest.contents;
+    let is_whole = |filters: &ArchivedFooterFilters| {
+        usize::from(filters.position.to_native()) < contents.columns.len()
+            && filters.places.len() == contents.row_groups.len()
+            && filters.places.iter().all(is_filter)
+    };
+    if footer.filters.iter().all(is_whole) { Ok(()) } else { Err("the footer has impossible filters".to_owned()) }
 }
 
 fn is_inside(page: &ArchivedFooterPage, pages_end: u64) -> bool {

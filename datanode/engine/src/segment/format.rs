@@ -7,7 +7,7 @@ use std::path::Path;
 
 use meridian_proto::ids::{ChunkId, ClusterId, SchemaVersion, SegmentId, TableId};
 
-use super::{SEGMENT_VERSION, page};
+use super::{SEGMENT_VERSION, UNFILTERED_VERSION, page};
 use crate::error::EngineError;
 
 /// Bytes before the first page.
@@ -21,7 +21,7 @@ const HEADER_FIELDS_BYTES: usize = 64;
 /// Identity of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Version of the format; new files have [`SEGMENT_VERSION`].
+    /// Version of the format, from [`UNFILTERED_VERSION`] to [`SEGMENT_VERSION`].
     pub version: u32,
     pub cluster: ClusterId,
     pub chunk: ChunkId,
@@ -80,8 +80,8 @@ impl Header {
 
 fn checked_version(path: &Path, version: u32) -> Result<u32, EngineError> {
     match version {
-        SEGMENT_VERSION => Ok(version),
-        ..SEGMENT_VERSION => Err(EngineError::corruption(path, 8, format!("no release wrote version {version}"))),
+        UNFILTERED_VERSION..=SEGMENT_VERSION => Ok(version),
+        ..UNFILTERED_VERSION => Err(EngineError::corruption(path, 8, format!("no release wrote version {version}"))),
         found => Err(EngineError::NewerFormat { path: path.to_owned(), found, known: SEGMENT_VERSION }),
     }
 }
@@ -99,6 +99,12 @@ impl Trailer {
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes.extend_from_slice(TRAILER_MAGIC);
         bytes
+    }
+
+    /// The version that the last bytes of a file name, within the known ones. [`Self::decode`] checks it.
+    pub fn version(bytes: &[u8]) -> u32 {
+        let named = bytes.last_chunk::<TRAILER_BYTES>().map_or(0, |fields| u32_at(fields, 16));
+        named.clamp(UNFILTERED_VERSION, SEGMENT_VERSION)
     }
 
     /// Reads the trailer that lies at `offset` and ends the file.

@@ -3,12 +3,14 @@
 //!
 //! [`write`] streams sorted rows into a new file. [`SegmentReader`] prunes row groups and reads columns of them. Below
 //! them, each using those before: [`encoding`] (values to bytes), `page` (compression and checksum), `zone` (zone
-//! maps), `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (the frame of a file).
+//! maps), `filter` (Bloom filters),
+//! `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (the frame of a file).
 
 pub mod encoding;
 mod page;
 
 mod zone;
+mod filter;
 
 mod decode;
 mod encode;
@@ -24,6 +26,7 @@ mod piece_writer;
 mod reader;
 
 mod piece_reader;
+mod search;
 mod relabel;
 mod statistics;
 mod writer;
@@ -43,8 +46,10 @@ pub use relabel::{Label, Relabel};
 pub use statistics::ZoneStatistics;
 pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, write};
 
-/// Version of new files, and the only one that can be read.
-pub const SEGMENT_VERSION: u32 = 5;
+/// Version of files with filters, and the newest one that can be read.
+pub const SEGMENT_VERSION: u32 = 6;
+/// Version of files without filters, and the oldest one that a release wrote.
+pub const UNFILTERED_VERSION: u32 = 5;
 /// Most rows of a row group in new files.
 pub const ROW_GROUP_ROWS_MAX: usize = 64 << 10;
 /// Most rows of a row group that a reader accepts: 16 times more than are written, so that later releases may write

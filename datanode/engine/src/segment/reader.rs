@@ -123,6 +123,7 @@ pub(super) enum What {
     Commits { row_group: usize },
     Pieces { row_group: usize },
     PieceColumn { row_group: usize, column: ColumnId },
+    Filter { row_group: usize, column: ColumnId },
 }
 
 impl fmt::Display for What {
@@ -130,6 +131,7 @@ impl fmt::Display for What {
         match self {
             Self::Column { row_group, column } => write!(out, "row group {row_group}, column {column}"),
             Self::Commits { row_group } => write!(out, "row group {row_group}, commit timestamps"),
+            Self::Filter { row_group, column } => write!(out, "row group {row_group}, filter of column {column}"),
             Self::Pieces { row_group } => write!(out, "row group {row_group}, directory of pieces"),
             Self::PieceColumn { row_group, column } => {
                 write!(out, "row group {row_group}, statistics of column {column}")
@@ -244,10 +246,13 @@ impl<F: DiskFile> SegmentReader<F> {
     /// The row groups that may have a row within all bounds, in order. NULL meets no bound that has an end, so a column
     /// that was added after the file was written meets none either.
     pub fn prune(&self, schema: &TableSchema, bounds: &[Bound]) -> Vec<usize> {
-        let footer = self.footer.get();
-        let may_match =
-            |group: &ArchivedFooterRowGroup| bounds.iter().all(|bound| self.may_match(group, schema, bound));
-        (0..footer.row_groups.len()).filter(|at| may_match(&footer.row_groups[*at])).collect()
+        (0..self.row_groups().len()).filter(|at| self.may_be_within(*at, schema, bounds)).collect()
+    }
+
+    /// Whether a row group may have a row within all bounds.
+    pub fn may_be_within(&self, row_group: usize, schema: &TableSchema, bounds: &[Bound]) -> bool {
+        let group = &self.footer.get().row_groups[row_group];
+        bounds.iter().all(|bound| self.may_match(group, schema, bound))
     }
 
     /// Whether a row group may have a row that meets one bound of each list.
@@ -449,6 +454,10 @@ impl<F: DiskFile> SegmentReader<F> {
                 pages.push(PagePlace::of_bundle(&statistics.place, What::PieceColumn { row_group, column }));
             }
         }
+        for filters in self.footer.filters() {
+            let column = columns[usize::from(filters.position.to_native())].0;
+            pages.push(PagePlace::of_bundle(&filters.places[row_group], What::Filter { row_group, column }));
+        }
         Ok(self.load(pages, false).await?.bytes_read)
     }
 
@@ -592,7 +601,7 @@ async fn read_footer<F: DiskFile>(
     if page::checksum(header.chunk, header.segment, trailer.footer_offset, bytes) != trailer.footer_checksum {
         return Err(damage("footer checksum mismatch".to_owned()));
     }
-    Footer::decode(bytes, trailer.footer_offset).map_err(damage)
+    Footer::decode(bytes, header.version, trailer.footer_offset).map_err(damage)
 }
 
 fn describe(group: &ArchivedFooterRowGroup) -> RowGroup {
@@ -625,7 +634,7 @@ fn assemble(
 pub(super) struct StoredPages {
     /// Pages by their offset in the file.
     pages: Vec<(u64, StoredPage)>,
-    bytes_read: u64,
+    pub(super) bytes_read: u64,
 }
 
 enum StoredPage {

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use meridian_proto::{ChunkId, ClusterId, SchemaVersion, TableId};
 
-use super::SEGMENT_VERSION;
 use super::footer::{ArchivedFooterPage, ArchivedFooterPlace, Footer};
 use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
 use super::page::{self, PAGE_CHECKSUM_BYTES};
@@ -51,11 +50,13 @@ impl Relabel {
         if page::checksum(source.chunk, source.segment, trailer.footer_offset, footer) != trailer.footer_checksum {
             return Err(damage("footer checksum mismatch"));
         }
-        let pages = pages_of(&Footer::decode(footer, trailer.footer_offset).map_err(|reason| damage(&reason))?);
+        let source = header_of(source, tail);
+        let footer = Footer::decode(footer, source.version, trailer.footer_offset);
+        let pages = pages_of(&footer.map_err(|reason| damage(&reason))?);
         if pages.windows(2).any(|pair| pair[0].end > pair[1].start) {
             return Err(damage("two pages overlap"));
         }
-        let (source, pages) = (header_of(source), pages.into());
+        let pages = pages.into();
         Ok(Self { path, source, target, trailer, file_bytes, pages, held: Vec::new(), position: 0 })
     }
 
@@ -106,6 +107,9 @@ impl Relabel {
         {
             return Err(EngineError::corruption(&self.path, 0, "this is another segment"));
         }
+        if header.version != self.source.version {
+            return Err(EngineError::corruption(&self.path, 0, "header and trailer have different format versions"));
+        }
         if let Some(Label { cluster, table, chunk }) = self.target {
             self.held[..HEADER_BYTES].copy_from_slice(&Header { cluster, table, chunk, ..header }.encode());
         }
@@ -142,9 +146,16 @@ impl Relabel {
     }
 }
 
-/// A header with the fields that checksums depend on.
-fn header_of(SegmentExpectation { cluster, chunk, segment }: SegmentExpectation) -> Header {
-    Header { version: SEGMENT_VERSION, cluster, chunk, segment, table: TableId(0), schema_version: SchemaVersion(0) }
+/// A header with the fields that checksums depend on, for a file that has this `end`.
+fn header_of(SegmentExpectation { cluster, chunk, segment }: SegmentExpectation, end: &[u8]) -> Header {
+    Header {
+        version: Trailer::version(end),
+        cluster,
+        chunk,
+        segment,
+        table: TableId(0),
+        schema_version: SchemaVersion(0),
+    }
 }
 
 fn trailer_of(
@@ -154,7 +165,7 @@ fn trailer_of(
     file_bytes: u64,
 ) -> Result<Trailer, EngineError> {
     let offset = file_bytes.saturating_sub(TRAILER_BYTES as u64);
-    Trailer::decode(path, &header_of(source), offset, &end[end.len().saturating_sub(TRAILER_BYTES)..])
+    Trailer::decode(path, &header_of(source, end), offset, &end[end.len().saturating_sub(TRAILER_BYTES)..])
 }
 
 /// The places of all bytes that end with a checksum, in order.
@@ -169,6 +180,7 @@ fn pages_of(footer: &Footer) -> Vec<Range<u64>> {
             pages.extend(pieces.columns.iter().map(|column| &column.place).chain([&pieces.directory]).map(of_bundle));
         }
     }
+    pages.extend(footer.filters().iter().flat_map(|filters| filters.places.iter()).map(of_bundle));
     pages.sort_unstable_by_key(|page| page.start);
     pages
 }

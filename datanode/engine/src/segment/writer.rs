@@ -8,21 +8,22 @@ use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use futures::{Stream, StreamExt};
-use meridian_proto::ids::{ChunkId, ClusterId, SegmentId, TableId, Ts};
+use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SegmentId, TableId, Ts};
 use meridian_proto::schema::TableSchema;
 
 use super::encode::{ColumnEncoder, PageFacts};
 use super::footer::{
-    FooterColumn, FooterCommits, FooterContents, FooterPage, FooterPieceColumn, FooterPieces, FooterPlace, FooterRange,
-    FooterRowGroup, FooterV5, SegmentSummary, widen,
+    FooterColumn, FooterCommits, FooterContents, FooterFilters, FooterPage, FooterPieceColumn, FooterPieces,
+    FooterPlace, FooterRange, FooterRowGroup, FooterV5, FooterV6, SegmentSummary, widen,
 };
 use super::format::{Header, TRAILER_BYTES, Trailer};
 use super::piece_writer::{self, FoundPieces, WIDTHS_US};
 use super::pieces::Pieces;
 use super::zone::Zone;
-use super::{ROW_GROUP_BYTES_MAX, ROW_GROUP_ROWS_MAX, SEGMENT_VERSION, page};
+use super::{ROW_GROUP_BYTES_MAX, ROW_GROUP_ROWS_MAX, SEGMENT_VERSION, UNFILTERED_VERSION, filter, page};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile};
 use crate::error::EngineError;
+use crate::index::has_hashes;
 use crate::layout;
 use crate::scan::SortKey;
 
@@ -45,6 +46,8 @@ pub struct SegmentSpec {
     pub schema: TableSchema,
     /// Order in which the rows arrive.
     pub sort: SortKey,
+    /// Columns that get a filter in each row group, if their types have hashes.
+    pub filtered: Vec<ColumnId>,
 }
 
 /// Some rows, in order.
@@ -360,12 +363,16 @@ struct SegmentWriter<'a, F: DiskFile> {
     position: u64,
     row_groups: Vec<FooterRowGroup>,
     pieces: Vec<Option<FooterPieces>>,
+    filters: Vec<FooterFilters>,
 }
 
 impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     fn new(file: F, spec: &'a SegmentSpec) -> Result<Self, EngineError> {
+        let columns = (0..).zip(&spec.schema.columns);
+        let filtered = columns.filter(|(_, column)| spec.filtered.contains(&column.id) && has_hashes(&column.sql_type));
+        let filters: Vec<_> = filtered.map(|(position, _)| FooterFilters { position, places: Vec::new() }).collect();
         let header = Header {
-            version: SEGMENT_VERSION,
+            version: if filters.is_empty() { UNFILTERED_VERSION } else { SEGMENT_VERSION },
             cluster: spec.cluster,
             chunk: spec.chunk,
             segment: spec.segment,
@@ -380,6 +387,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
             position: 0,
             row_groups: Vec::new(),
             pieces: Vec::new(),
+            filters,
             file,
             path,
             header,
@@ -419,6 +427,13 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
             None => None,
         };
         self.pieces.push(pieces);
+        for number in 0..self.filters.len() {
+            let start = self.buffer.len();
+            filter::encode(&whole(&group, self.filters[number].position.into())?, &mut self.buffer);
+            let place = self.seal(start);
+            self.filters[number].places.push(place);
+            pause().await;
+        }
         if self.buffer.len() >= WRITE_BYTES {
             self.write_whole_blocks().await?;
         }
@@ -523,7 +538,8 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     async fn finish(mut self) -> Result<SegmentSummary, EngineError> {
-        let footer = FooterV5 { pieces: std::mem::take(&mut self.pieces), contents: self.contents() };
+        let rest = FooterV5 { pieces: std::mem::take(&mut self.pieces), contents: self.contents() };
+        let footer = FooterV6 { rest, filters: std::mem::take(&mut self.filters) };
         let bytes = footer.encode().map_err(|error| EngineError::Rows(format!("the footer: {error}")))?;
         let footer_offset = self.position + self.buffer.len() as u64;
         let trailer = Trailer {
@@ -539,7 +555,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         self.buffer.extend_from_slice(&trailer);
         self.write_whole_blocks().await?;
         self.file.sync().await?;
-        let footer = footer.contents;
+        let footer = footer.rest.contents;
         tracing::debug!(path = %self.path.display(), rows = footer.rows, bytes = self.position, "segment written");
         Ok(summary(self.header.segment, self.position, &footer))
     }

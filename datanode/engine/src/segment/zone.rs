@@ -51,7 +51,7 @@ impl ArchivedZone {
     }
 
     /// Whether some value can be at least `value`.
-    fn reaches_up_to(&self, value: &Value) -> bool {
+    pub(super) fn reaches_up_to(&self, value: &Value) -> bool {
         match (self, value) {
             (Self::Int { max, .. }, Value::Int(value)) => max.to_native() >= *value,
             // A NaN as bound excludes nothing.
@@ -65,7 +65,7 @@ impl ArchivedZone {
     }
 
     /// Whether some value can be at most `value`.
-    fn reaches_down_to(&self, value: &Value) -> bool {
+    pub(super) fn reaches_down_to(&self, value: &Value) -> bool {
         match (self, value) {
             (Self::Int { min, .. }, Value::Int(value)) => min.to_native() <= *value,
             (Self::Float { min, nan, .. }, Value::Float(value)) => *nan || value.is_nan() || min.to_native() <= *value,

@@ -1,6 +1,5 @@
 //! Applies acknowledged records to a chunk's rows. Primaries, backups and recovery all come through here.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -8,7 +7,7 @@ use arrow::error::ArrowError;
 use meridian_proto::{CommandId, Lsn, TransactionId, Ts};
 
 use super::chunk::ChunkState;
-use crate::deletion::Deletions;
+use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::memtable;
 use crate::pace::executor;
@@ -108,8 +107,8 @@ impl<D: Disk> ChunkState<D> {
             run.commit.set(Some(commit));
             self.timers.note_decided();
         }
-        let own = self.deletions().filter(|deletion| deletion.transaction == transaction).map(Rc::clone).collect();
-        self.memtable.commit(transaction, commit, &Deletions { seen: own, schema: &self.schema, time: self.sort.time })
+        let own = self.replica.state().deletions.committed_by(transaction, commit);
+        self.memtable.commit(transaction, commit, &Deletions::new(own, &self.schema, self.sort.time))
     }
 
     fn discard_runs(&mut self, transaction: TransactionId, from: CommandId) {

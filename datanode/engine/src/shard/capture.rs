@@ -72,7 +72,7 @@ impl<D: Disk> Shard<D> {
         Ok(is_unchanged.then(|| ChunkForm {
             is_compressed: state.files.compression.is_some(),
             has_uncompressed_rows: state.segments.iter().any(|segment| !segment.is_compressed.get()),
-            has_deletions: state.deletions().next().is_some(),
+            has_deletions: !state.replica.state().deletions.is_empty(),
         }))
     }
 

@@ -24,13 +24,14 @@ use super::pending::{LogPins, Pending};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
+use crate::index::Sought;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, Versions};
 use crate::memtable::{Frozen, Memtable, Reading};
 use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
-use crate::scan::{Bound, SortKey};
+use crate::scan::{Scan, SortKey};
 use crate::visibility::{Outcome, View};
 use crate::wal::WalPosition;
 
@@ -240,35 +241,38 @@ impl<D: Disk> ChunkState<D> {
         }
     }
 
-    pub fn deletions(&self) -> impl Iterator<Item = &Rc<Deletion>> {
-        self.replica.state().deletions.iter().map(|(_, deletion)| deletion)
+    pub fn deletions(&self) -> impl Iterator<Item = Rc<Deletion>> + use<D> {
+        self.replica.state().deletions.all().into_iter().map(|(_, deletion)| deletion)
     }
 
     /// The current deletions, for a reader of segments.
     pub fn chunk_deletions(&self) -> ChunkDeletions {
-        let all = self.replica.state().deletions.as_slice().into();
-        ChunkDeletions { all, schema: Arc::clone(&self.schema), time: self.sort.time }
+        let list = self.replica.state().deletions.clone();
+        ChunkDeletions { upto: list.newest(), list, schema: Arc::clone(&self.schema), time: self.sort.time }
     }
 
     /// The deletions that may hide rows wrongly, because an older release has erased commit timestamps that they need.
-    pub fn doubted_deletions(&self) -> impl Iterator<Item = &Rc<Deletion>> {
+    pub fn doubted_deletions(&self) -> impl Iterator<Item = Rc<Deletion>> {
         let has_erased = self.segments.iter().any(|segment| segment.stored.has_erased_commits());
         self.deletions().filter(move |deletion| has_erased && deletion.snapshot < self.replica.state().horizon)
     }
 
-    /// The rows in memory that a reader sees, in order of arrival. Batches outside of `bounds` may be left out.
+    /// The rows in memory that a reader sees, in order of arrival, and the number of rows that were examined. Rows
+    /// outside of the scan's bounds may be left out. A look-up takes memory, which the caller must count.
     pub fn visible_in_memory(
         &self,
-        view: &View,
+        (scan, view): (&Scan, &View),
         columns: &[usize],
-        bounds: &[Bound],
-    ) -> Result<Vec<RecordBatch>, ArrowError> {
-        let deletions = &self.replica.state().deletions;
-        let reading = Reading { view, columns, bounds, deletions, schema: &self.schema, time: self.sort.time };
+        sought: Option<&Sought>,
+    ) -> Result<(Vec<RecordBatch>, u64), ArrowError> {
+        let (bounds, deletions, skipped) = (&scan.bounds, &self.replica.state().deletions, Cell::new(0));
+        let (schema, time) = (&self.schema, self.sort.time);
+        let reading = Reading { view, columns, bounds, sought, skipped, deletions, schema, time };
         let frozen = self.frozen.as_ref().map(|frozen| frozen.contents.visible(&reading, |of| frozen.outcome(of)));
         let mut rows = frozen.transpose()?.unwrap_or_default();
         rows.extend(self.memtable.contents().visible(&reading, |_| Outcome::Undecided)?);
-        Ok(rows)
+        let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, Frozen::rows);
+        Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
     }
 
     /// Whether the chunk has nothing to flush.

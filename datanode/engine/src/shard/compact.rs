@@ -15,7 +15,6 @@ use super::pick::{self, Job, RunFacts};
 use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
-use crate::order::RowOrder;
 use crate::pace::executor::{self, Queue};
 use crate::pace::{Signal, wait_at_most};
 
@@ -39,7 +38,7 @@ impl Rewrites {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Runs compactions and purges that are due, and deletes files that readers have left.
+    /// Runs compactions, indexings and purges that are due, and deletes files that readers have left.
     pub async fn compact_loop(self: Rc<Self>) {
         while self.life.is_running() {
             let wanted = self.rewrites.due.next();
@@ -55,13 +54,14 @@ impl<D: Disk> Inner<D> {
                 self.compact_noted(chunk).await;
                 self.rewrites.finished.raise();
             }
+            let has_indexed = self.index_next(executor::now()).await;
             let now = executor::now();
             let purge = match self.next_purge(now) {
                 Ok((chunk, due)) => {
                     self.purge_noted(&chunk, due).await;
                     continue;
                 }
-                Err(_) if compaction.is_some() => continue,
+                Err(_) if compaction.is_some() || has_indexed => continue,
                 Err(wait) => wait.map(|wait| now + wait),
             };
             let retry = self.next_retry(now).into_iter().chain(purge).min();
@@ -141,7 +141,8 @@ impl<D: Disk> Inner<D> {
 
     /// Time of the next retry of a failed chunk.
     fn next_retry(&self, now: Instant) -> Option<Instant> {
-        let due = self.chunks_to_compact().into_iter().chain(self.chunks_with_wishes());
+        let to_index = self.rewrites.due.indexings().into_iter().flat_map(|id| self.chunk(id));
+        let due = self.chunks_to_compact().into_iter().chain(self.chunks_with_wishes()).chain(to_index);
         due.filter_map(|chunk| chunk.rewrite_after.get()).filter(|retry| *retry > now).min()
     }
 
@@ -173,7 +174,7 @@ impl<D: Disk> Inner<D> {
         let rewrite = {
             let state = chunk.state.borrow();
             let Some(job) = pick::pick(&facts(&state), self.options.compaction) else { return Ok(false) };
-            let order = RowOrder::from(&state.sort);
+            let order = self.order_of(&state);
             let inputs = inputs(&state, &job);
             Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };

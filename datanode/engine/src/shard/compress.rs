@@ -218,7 +218,7 @@ impl<D: Disk> Inner<D> {
         let rewrite = {
             let state = chunk.state.borrow();
             let compressed = state.segments.iter().filter(|segment| segment.is_compressed.get());
-            let order = RowOrder::from(&state.sort);
+            let order = self.order_of(&state);
             let inputs = compressed.cloned().collect();
             Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };

@@ -165,6 +165,8 @@ impl<D: Disk> Inner<D> {
         self.removals.pins.borrow_mut().remove(&id);
         self.note_work(&chunk);
         self.chunks.borrow_mut().insert(id, chunk);
+        // The segments may be older than the table's indexes.
+        self.rewrites.due.raise();
     }
 
     async fn fill_folder(

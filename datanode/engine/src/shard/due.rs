@@ -13,6 +13,8 @@ pub struct Due {
     signal: Signal,
     /// Chunks that got segments since compaction last found nothing to do there.
     compactions: RefCell<BTreeSet<ChunkId>>,
+    /// Chunks whose segments may lack the order or the filters that their table's indexes ask for.
+    indexings: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with files that no manifest names and no reader uses.
     leftovers: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with deleted rows.
@@ -35,6 +37,7 @@ impl Due {
         let mut compactions = self.compactions.borrow_mut();
         if is_due {
             compactions.insert(chunk);
+            self.note_indexing(chunk, true);
         } else {
             compactions.remove(&chunk);
         }
@@ -46,6 +49,24 @@ impl Due {
 
     pub fn compactions(&self) -> Vec<ChunkId> {
         self.compactions.borrow().iter().copied().collect()
+    }
+
+    pub fn note_indexing(&self, chunk: ChunkId, is_due: bool) {
+        let mut indexings = self.indexings.borrow_mut();
+        if is_due {
+            indexings.insert(chunk);
+        } else {
+            indexings.remove(&chunk);
+        }
+    }
+
+    /// The first chunk from this id on whose segments are to be checked.
+    pub fn next_indexing(&self, from: ChunkId) -> Option<ChunkId> {
+        self.indexings.borrow().range(from..).next().copied()
+    }
+
+    pub fn indexings(&self) -> Vec<ChunkId> {
+        self.indexings.borrow().iter().copied().collect()
     }
 
     pub fn note_deletions(&self, chunk: ChunkId) {

@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 use arrow::array::RecordBatch;
 use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{CommandId, SegmentId, TableId, TransactionId};
+use meridian_proto::{ChunkId, CommandId, SegmentId, TableId, TransactionId};
 use tracing::debug;
 
 use super::Inner;
 use super::chunk::{Chunk, ChunkState};
 use super::live_segment::LiveSegment;
-use crate::deletion::Deletions;
+use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestV3, RunV1, SegmentV2, Versions};
 use crate::memtable::Contents;
-use crate::memtable::sort::{Unsorted, sorted};
+use crate::memtable::sort::{Unsorted, sorted, sorted_by};
 use crate::order::RowOrder;
 use crate::pace::{Signal, breathe, executor, wait_at_most};
 use crate::replica::planted::erases_commits;
@@ -285,7 +285,7 @@ impl<D: Disk> Inner<D> {
         capture: &Capture<D::File>,
         fresh: &mut Vec<SegmentV2>,
     ) -> Result<(), EngineError> {
-        let order = RowOrder::from(&capture.sort);
+        let order = self.indexes_of(capture.table).order(&capture.sort, &capture.schema);
         for part in parts(capture) {
             let segment = chunk.state.borrow_mut().take_segment();
             let run = part.run.map(|(transaction, command)| RunV1 {
@@ -294,7 +294,7 @@ impl<D: Disk> Inner<D> {
                 command: command.0,
                 commit: None,
             });
-            let summary = self.write_segment(chunk, capture, segment, part.rows).await?;
+            let summary = self.write_segment(chunk, capture, segment, &order, part.rows).await?;
             fresh.push(SegmentV2 { run, ..stored(&summary, &order) });
         }
         Ok(())
@@ -346,25 +346,50 @@ impl<D: Disk> Inner<D> {
         chunk: &Chunk<D>,
         capture: &Capture<D::File>,
         segment: SegmentId,
+        order: &RowOrder,
         rows: Unsorted,
     ) -> Result<SegmentSummary, EngineError> {
-        let sorted = sorted(rows, &capture.schema, &capture.sort).await;
+        let sorted = if *order == RowOrder::from(&capture.sort) {
+            sorted(rows, &capture.schema, &capture.sort).await
+        } else {
+            sorted_by(rows, &capture.schema, order).await
+        };
         let sorted = sorted.map_err(|error| EngineError::Rows(error.to_string()))?;
         let rows = stream::unfold(sorted, |mut sorted| async move {
             let next = sorted.next().await?;
             let rows = next.map(|(batch, commits)| SegmentRows { batch, commits });
             Some((rows.map_err(|error| EngineError::Rows(error.to_string())), sorted))
         });
+        let (spec, limits) =
+            self.plan_segment((capture.table, chunk.id, segment), &capture.schema, &capture.sort, order);
+        segment::write(&self.disk, &chunk.directory, &spec, rows.boxed_local(), limits, &breathe).await
+    }
+
+    /// How to write a segment with rows in this order, in a chunk with this sort key.
+    pub fn plan_segment(
+        &self,
+        (table, chunk, segment): (TableId, ChunkId, SegmentId),
+        schema: &TableSchema,
+        sort: &SortKey,
+        order: &RowOrder,
+    ) -> (SegmentSpec, SegmentLimits) {
+        let indexes = self.indexes_of(table);
         let spec = SegmentSpec {
             cluster: self.options.cluster,
-            table: capture.table,
-            chunk: chunk.id,
+            table,
+            chunk,
             segment,
-            schema: TableSchema::clone(&capture.schema),
-            sort: capture.sort.clone(),
+            schema: schema.clone(),
+            sort: SortKey { segment_by: order.segment_by.clone(), time: sort.time },
+            filtered: indexes.filtered(sort, order, schema),
         };
-        let limits = SegmentLimits::default();
-        segment::write(&self.disk, &chunk.directory, &spec, rows.boxed_local(), limits, &breathe).await
+        let is_small = indexes.wants_small_row_groups(sort);
+        (spec, if is_small { self.options.small_row_group } else { SegmentLimits::default() })
+    }
+
+    /// The order of the chunk's new segments, unless they are compressed.
+    pub fn order_of(&self, state: &ChunkState<D>) -> RowOrder {
+        self.indexes_of(state.table).order(&state.sort, &state.schema)
     }
 
     /// Replaces the flushed rows by the new segments, for readers that come from now on. The manifest is durable.
@@ -434,8 +459,7 @@ impl<D: Disk> ChunkState<D> {
             if frozen.rows() > 0 {
                 self.timers.oldest_row = Some(executor::now());
             }
-            let all = self.deletions().cloned().collect();
-            let deletions = Deletions { seen: all, schema: &self.schema, time: self.sort.time };
+            let deletions = Deletions::new(self.deletions().collect(), &self.schema, self.sort.time);
             self.memtable.restore(frozen, &deletions).expect("rows that could be staged can be read");
         }
         self.pins.unflushed = self.pins.flushing.take().or(self.pins.unflushed);

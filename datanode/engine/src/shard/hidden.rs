@@ -1,25 +1,31 @@
-//! Rows of a chunk's segments that deletions hit. The first reader that uses a segment after a deletion finds these
-//! rows, and the segment keeps them.
+//! Rows of a chunk's segments that deletions hit. The first reader that uses a row group after a deletion finds these
+//! rows, and the segment keeps them. A look-up of a few rows tests only those.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
+use arrow::array::BooleanArray;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, Lsn};
 
 use super::hits::Hit;
 use super::live_segment::LiveSegment;
 use crate::deletion::{Candidates, Deletion, Origin};
+use crate::deletion_list::{DeletionList, RowsHit, Span};
 use crate::disk::DiskFile;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::pace::breathe_reading;
-use crate::segment::SegmentReader;
+use crate::segment::{RowGroupRows, SegmentReader};
+use crate::visibility::View;
+
+/// Rows whose deletions are searched without a pause: some 200 us.
+const STEP_ROWS: usize = 2048;
 
 /// The deletions of a chunk when a reader asked for them.
 #[derive(Clone)]
 pub struct ChunkDeletions {
-    /// Deletions by the LSN of their records.
-    pub all: Rc<[(Lsn, Rc<Deletion>)]>,
+    pub list: DeletionList,
+    /// LSN of the last deletion at that time.
+    pub upto: Lsn,
     /// The columns that their hashes cover. A hash under another schema may miss its row.
     pub schema: Arc<TableSchema>,
     /// The column that their time ranges refer to.
@@ -29,54 +35,86 @@ pub struct ChunkDeletions {
 impl<F: DiskFile> LiveSegment<F> {
     /// Finds the rows that are hit by deletions since the last call.
     pub async fn find_hits(&self, reader: &SegmentReader<F>, deletions: &ChunkDeletions) -> Result<(), EngineError> {
-        let Some((newest, _)) = deletions.all.last() else { return Ok(()) };
-        let known = self.hits.upto();
-        if *newest <= known {
-            return Ok(());
-        }
-        let is_new = |(lsn, deletion): &&(Lsn, Rc<Deletion>)| {
-            *lsn > known && deletion.rows.overlaps(self.stored.time) && self.may_have_been_seen(deletion)
-        };
-        let fresh: Vec<_> = deletions.all.iter().filter(is_new).collect();
-        let mut found = Vec::new();
-        for row_group in 0..reader.row_groups().len() {
-            let time = reader.row_group(row_group).time;
-            let fresh: Vec<_> = fresh.iter().copied().filter(|(_, deletion)| deletion.rows.overlaps(time)).collect();
-            if !fresh.is_empty() {
-                found.extend(self.hits_in(reader, row_group, &deletions.schema, deletions.time, &fresh).await?);
+        if self.may_be_hit(Span { after: self.hits.upto(), upto: deletions.upto }, self.stored.time, deletions) {
+            for row_group in 0..reader.row_groups().len() {
+                self.find_hits_in(reader, row_group, deletions).await?;
             }
         }
-        self.hits.add(*newest, found);
+        self.hits.finish(deletions.upto);
         Ok(())
     }
 
-    async fn hits_in(
+    /// Like [`Self::find_hits`], for one row group. Returns the number of rows that were read.
+    pub async fn find_hits_in(
         &self,
         reader: &SegmentReader<F>,
         row_group: usize,
-        schema: &TableSchema,
-        time: Option<ColumnId>,
-        deletions: &[&(Lsn, Rc<Deletion>)],
-    ) -> Result<Vec<Hit>, EngineError> {
-        let rows = reader.read(row_group, &schema.columns, &breathe_reading).await?;
-        let origin = |row: usize| match (self.run, &rows.commits) {
+        deletions: &ChunkDeletions,
+    ) -> Result<usize, EngineError> {
+        let Some(span) = self.unmatched(reader, row_group, deletions) else { return Ok(0) };
+        let rows = reader.read(row_group, &deletions.schema.columns, &breathe_reading).await?;
+        let (count, time) = (rows.batch.num_rows(), reader.row_group(row_group).time);
+        let origin = |row: usize| self.origin(&rows, row);
+        let mut candidates = Candidates::try_new(&rows.batch, &deletions.schema, deletions.time).map_err(flaw)?;
+        let (matching, mut hits) = (deletions.list.matching(span, count), RowsHit::new());
+        for (lsn, deletion) in matching.singly.into_iter().filter(|(_, deletion)| self.may_hit(deletion, time)) {
+            let rows = candidates.hits(&deletion, origin).map_err(flaw)?;
+            hits.insert(lsn, (deletion, rows));
+            breathe_reading().await;
+        }
+        for start in (0..count).step_by(STEP_ROWS).filter(|_| matching.is_by_row) {
+            let step = (&mut candidates, start..count.min(start + STEP_ROWS));
+            deletions.list.hits_by_row(span, step, origin, &mut hits).map_err(flaw)?;
+            breathe_reading().await;
+        }
+        let hits = hits.iter().filter_map(|(lsn, (deletion, rows))| Hit::new(*lsn, deletion, row_group, rows));
+        self.hits.add(row_group, span.upto, hits);
+        Ok(count)
+    }
+
+    /// The deletions that were not matched with a row group yet; `None` if none of them can hit it.
+    pub fn unmatched(&self, reader: &SegmentReader<F>, row_group: usize, deletions: &ChunkDeletions) -> Option<Span> {
+        let span = Span { after: self.hits.upto_in(row_group), upto: deletions.upto };
+        if span.after >= span.upto {
+            return None;
+        }
+        if self.may_be_hit(span, reader.row_group(row_group).time, deletions) {
+            return Some(span);
+        }
+        self.hits.add(row_group, span.upto, []);
+        None
+    }
+
+    /// Which of a few whole rows no deletion of the span hides from the reader.
+    pub fn left_of(
+        &self,
+        rows: &RowGroupRows,
+        (deletions, span): (&ChunkDeletions, Span),
+        view: &View,
+    ) -> Result<BooleanArray, EngineError> {
+        let mut candidates = Candidates::try_new(&rows.batch, &deletions.schema, deletions.time).map_err(flaw)?;
+        let is_left = |row: usize| {
+            let row = candidates.row(row, self.origin(rows, row)).map_err(flaw)?;
+            Ok(Some(!deletions.list.hitting(&row, span).iter().any(|deletion| deletion.is_seen(view))))
+        };
+        (0..rows.batch.num_rows()).map(is_left).collect()
+    }
+
+    fn origin(&self, rows: &RowGroupRows, row: usize) -> Origin {
+        match (self.run, &rows.commits) {
             (Some((transaction, command)), _) => Origin::Stage(transaction, command, self.commit.get()),
             (None, Some(commits)) => Origin::Committed(commits.get(row)),
             (None, None) => Origin::Committed(0.into()),
-        };
-        let flaw = |error: arrow::error::ArrowError| EngineError::Rows(error.to_string());
-        let mut candidates = Candidates::try_new(&rows.batch, schema, time).map_err(flaw)?;
-        let mut hits = Vec::new();
-        for (lsn, deletion) in deletions {
-            let rows = candidates.hits(deletion, origin).map_err(flaw)?;
-            hits.extend(Hit::new(*lsn, deletion, row_group, &rows));
-            breathe_reading().await;
         }
-        Ok(hits)
     }
 
-    /// Whether the statement of the deletion may have seen a row of the segment.
-    fn may_have_been_seen(&self, deletion: &Deletion) -> bool {
-        self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= deletion.snapshot.0)
+    fn may_be_hit(&self, span: Span, time: Option<(i64, i64)>, deletions: &ChunkDeletions) -> bool {
+        deletions.list.has_any(span, |deletion| self.may_hit(deletion, time))
+    }
+
+    /// Whether the statement of the deletion may have seen a row of the segment with one of these times.
+    fn may_hit(&self, deletion: &Deletion, time: Option<(i64, i64)>) -> bool {
+        deletion.rows.overlaps(time)
+            && (self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= deletion.snapshot.0))
     }
 }

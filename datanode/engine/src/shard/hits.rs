@@ -4,18 +4,31 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
-use meridian_proto::{Lsn, SegmentId, TransactionId};
+use meridian_proto::{Lsn, SegmentId, TransactionId, Ts};
 
 use crate::deletion::Deletion;
+use crate::deletion_list::{DeletionList, Span};
 use crate::manifest::{BitmapV3, SegmentBitmapsV3};
 use crate::segment::ROW_GROUP_ROWS_LIMIT;
 use crate::visibility::View;
 
 #[derive(Default)]
 pub struct Hits {
-    /// LSN of the last deletion that was matched with the segment.
+    /// LSN of the last deletion that was matched with all row groups.
     upto: Cell<Lsn>,
-    by_row_group: RefCell<BTreeMap<usize, Vec<Hit>>>,
+    by_row_group: RefCell<BTreeMap<usize, GroupHits>>,
+}
+
+#[derive(Default)]
+struct GroupHits {
+    /// LSN of the last deletion that was matched with this row group alone.
+    upto: Lsn,
+    committed: Vec<Hit>,
+    undecided: Vec<Hit>,
+    /// The rows of all committed hits, sorted; `None` until a reader asks for them.
+    rows: Option<Rc<[u32]>>,
+    /// The greatest commit timestamp among the hits.
+    newest: Ts,
 }
 
 /// The rows of one row group that one deletion hits.
@@ -38,18 +51,24 @@ impl Hits {
         self.upto.get()
     }
 
-    /// Adds the hits of deletions up to this LSN. Another reader may have added some of them meanwhile.
-    pub fn add(&self, upto: Lsn, hits: impl IntoIterator<Item = Hit>) {
-        let known = self.upto.replace(self.upto.get().max(upto));
+    /// LSN of the last deletion that was matched with a row group.
+    pub fn upto_in(&self, row_group: usize) -> Lsn {
+        self.by_row_group.borrow().get(&row_group).map_or(Lsn(0), |group| group.upto).max(self.upto())
+    }
+
+    /// Adds a row group's hits of the deletions up to this LSN. Another reader may have added some of them meanwhile.
+    pub fn add(&self, row_group: usize, upto: Lsn, hits: impl IntoIterator<Item = Hit>) {
+        let known = self.upto_in(row_group);
         let mut by_row_group = self.by_row_group.borrow_mut();
-        for hit in hits.into_iter().filter(|hit| hit.bitmap.deletion > known.0) {
-            let hits = by_row_group.entry(hit.bitmap.row_group as usize).or_default();
-            // No purge rewrites the segment for a deletion that was rolled back, so its hits would stay for ever.
-            if hits.len() == hits.capacity() {
-                hits.retain(|hit| !hit.deletion.is_undone());
-            }
-            hits.push(hit);
-        }
+        let group = by_row_group.entry(row_group).or_default();
+        group.upto = known.max(upto);
+        group.undecided.extend(hits.into_iter().filter(|hit| hit.bitmap.deletion > known.0));
+        group.note_outcomes();
+    }
+
+    /// Notes that all row groups have their hits up to this LSN.
+    pub fn finish(&self, upto: Lsn) {
+        self.upto.set(self.upto().max(upto));
     }
 
     /// Rows that a rewrite leaves out, sorted, by row group: the rows of purged deletions, and rows that the
@@ -60,7 +79,7 @@ impl Hits {
         let is_own = |deletion: &Deletion| Some(deletion.transaction) == own && deletion.commit().is_some();
         let goes = |deletion: &Rc<Deletion>| is_own(deletion) || purged.contains(&Rc::as_ptr(deletion));
         let all = self.by_row_group.borrow();
-        all.iter().filter_map(|(row_group, hits)| Some((*row_group, rows_of(hits, goes)?))).collect()
+        all.iter().filter_map(|(row_group, group)| Some((*row_group, rows_of(group.all(), goes)?))).collect()
     }
 
     /// Rows that these deletions hit, by row group.
@@ -70,36 +89,81 @@ impl Hits {
 
     /// Deleted rows of a row group that a reader must not see, sorted; `None`: no such row.
     pub fn hidden(&self, row_group: usize, view: &View) -> Option<Rc<[u32]>> {
-        rows_of(self.by_row_group.borrow().get(&row_group)?, |deletion| deletion.is_seen(view)).map(Rc::from)
+        self.by_row_group.borrow_mut().get_mut(&row_group)?.hidden(view)
     }
 
     /// The bitmaps of the chunk's current deletions, for a manifest.
-    pub fn store(&self, segment: SegmentId, deletions: &[(Lsn, Rc<Deletion>)]) -> Option<SegmentBitmapsV3> {
-        deletions.first().filter(|(lsn, _)| *lsn <= self.upto())?;
+    pub fn store(&self, segment: SegmentId, deletions: &DeletionList) -> Option<SegmentBitmapsV3> {
+        let matched = Span { after: Lsn(0), upto: self.upto() };
+        let is_kept =
+            |bitmap: &&BitmapV3| Lsn(bitmap.deletion) <= matched.upto && deletions.get(Lsn(bitmap.deletion)).is_some();
         let all = self.by_row_group.borrow();
-        let bitmaps = all.values().flatten().map(|hit| &hit.bitmap).filter(|bitmap| find(deletions, bitmap).is_some());
-        Some(SegmentBitmapsV3 { segment: segment.0, upto: self.upto().0, bitmaps: bitmaps.cloned().collect() })
+        let bitmaps = all.values().flat_map(GroupHits::all).map(|hit| &hit.bitmap).filter(is_kept).cloned();
+        let stored = || SegmentBitmapsV3 { segment: segment.0, upto: matched.upto.0, bitmaps: bitmaps.collect() };
+        deletions.has_any(matched, |_| true).then(stored)
     }
 
-    pub fn restore(&self, stored: &SegmentBitmapsV3, deletions: &[(Lsn, Rc<Deletion>)]) -> Result<(), String> {
+    pub fn restore(&self, stored: &SegmentBitmapsV3, deletions: &DeletionList) -> Result<(), String> {
         let mut runs = stored.bitmaps.iter().flat_map(|bitmap| &bitmap.runs);
         if runs.any(|(first, length)| *first as usize + *length as usize > ROW_GROUP_ROWS_LIMIT) {
             return Err("a bitmap is longer than a row group".to_owned());
         }
-        let hit = |bitmap: &BitmapV3| Some(Hit { deletion: find(deletions, bitmap)?, bitmap: bitmap.clone() });
-        self.add(Lsn(stored.upto), stored.bitmaps.iter().filter_map(hit));
+        let mut by_row_group = self.by_row_group.borrow_mut();
+        for bitmap in &stored.bitmaps {
+            let hit = deletions.get(Lsn(bitmap.deletion)).map(|deletion| Hit { deletion, bitmap: bitmap.clone() });
+            by_row_group.entry(bitmap.row_group as usize).or_default().undecided.extend(hit);
+        }
+        self.finish(Lsn(stored.upto));
         Ok(())
     }
 }
 
-fn find(deletions: &[(Lsn, Rc<Deletion>)], bitmap: &BitmapV3) -> Option<Rc<Deletion>> {
-    let at = deletions.binary_search_by_key(&bitmap.deletion, |(lsn, _)| lsn.0).ok()?;
-    Some(Rc::clone(&deletions[at].1))
+impl GroupHits {
+    fn all(&self) -> impl Iterator<Item = &Hit> {
+        self.committed.iter().chain(&self.undecided)
+    }
+
+    /// A reader that sees all committed deletions shares their rows with other readers, however many they are.
+    fn hidden(&mut self, view: &View) -> Option<Rc<[u32]>> {
+        self.note_outcomes();
+        if !view.sees(self.newest) {
+            return rows_of(self.all(), |deletion| deletion.is_seen(view)).map(Rc::from);
+        }
+        if self.rows.is_none() {
+            self.rows = rows_of(&self.committed, |_| true).map(Rc::from);
+        }
+        match rows_of(&self.undecided, |deletion| deletion.is_seen(view)) {
+            Some(more) => Some(united(self.rows.as_deref().unwrap_or_default(), &more)),
+            None => self.rows.clone(),
+        }
+    }
+
+    fn note_outcomes(&mut self) {
+        // No purge rewrites the segment for a deletion that was rolled back, so its hits would stay for ever.
+        self.undecided.retain(|hit| !hit.deletion.is_undone());
+        let known = self.committed.len();
+        self.committed.extend(self.undecided.extract_if(.., |hit| hit.deletion.commit().is_some()));
+        let fresh = &self.committed[known..];
+        self.newest = fresh.iter().filter_map(|hit| hit.deletion.commit()).fold(self.newest, Ts::max);
+        if let Some(rows) = &mut self.rows
+            && let Some(more) = rows_of(fresh, |_| true)
+        {
+            *rows = united(rows, &more);
+        }
+    }
+}
+
+fn united(rows: &[u32], more: &[u32]) -> Rc<[u32]> {
+    let mut all = [rows, more].concat();
+    // The stable sort merges two sorted runs in one pass.
+    all.sort();
+    all.dedup();
+    all.into()
 }
 
 /// The sorted rows of the deletions that count; `None` without any.
-fn rows_of(hits: &[Hit], counts: impl Fn(&Rc<Deletion>) -> bool) -> Option<Vec<u32>> {
-    let runs = hits.iter().filter(|hit| counts(&hit.deletion)).flat_map(|hit| &hit.bitmap.runs);
+fn rows_of<'a>(hits: impl IntoIterator<Item = &'a Hit>, counts: impl Fn(&Rc<Deletion>) -> bool) -> Option<Vec<u32>> {
+    let runs = hits.into_iter().filter(|hit| counts(&hit.deletion)).flat_map(|hit| &hit.bitmap.runs);
     let mut rows: Vec<u32> = runs.flat_map(|(first, length)| *first..first + length).collect();
     rows.sort_unstable();
     rows.dedup();

@@ -1,11 +1,11 @@
 //! A segment in its chunk's list: when its file is open, and when it is deleted.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::{Rc, Weak};
 
-use meridian_proto::{ChunkId, ClusterId, CommandId, SegmentId, TransactionId, Ts};
+use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, TransactionId, Ts};
 
 use super::due::Due;
 use super::hits::Hits;
@@ -33,6 +33,8 @@ pub struct LiveSegment<F: DiskFile> {
     pub last_use: Cell<Option<u64>>,
     /// Rows of the segment that deletions hit.
     pub hits: Hits,
+    /// The result of [`SegmentReader::filter_bytes`], once the file was checked against indexes.
+    pub filter_bytes: OnceCell<Vec<(ColumnId, Option<u64>)>>,
 }
 
 /// Files to delete: no manifest names them and no reader uses them.
@@ -74,6 +76,7 @@ impl<F: DiskFile> LiveSegment<F> {
             pages: RefCell::new(None),
             last_use: Cell::new(None),
             hits: Hits::default(),
+            filter_bytes: OnceCell::new(),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::manifest::ManifestOwner;
 use crate::record::SpecBody;
 use crate::replica::ReplicaLimits;
 use crate::scan::SortKey;
-use crate::segment::PageCacheFigures;
+use crate::segment::{PageCacheFigures, SegmentLimits};
 use crate::wal::Cut;
 
 /// Default size of the page cache. It holds 40 million rows of the TSBS shape with whole numbers (3.2 bytes each),
@@ -46,6 +46,8 @@ pub struct ShardOptions {
     /// Memory of compaction and compression.
     pub rewrite_bytes_max: usize,
     pub compaction: CompactionLimits,
+    /// Limits of a row group in a plain table with an index. A look-up decodes one such row group.
+    pub small_row_group: SegmentLimits,
     pub replication: ReplicaLimits,
     /// Memory of decoded row groups of all scans together.
     pub scan_bytes_max: usize,
@@ -79,6 +81,8 @@ impl ShardOptions {
             // written.
             rewrite_bytes_max: 256 << 20,
             compaction: CompactionLimits::default(),
+            // One batch of a scan, and 128 KiB in any column: some 100 us of decoding.
+            small_row_group: SegmentLimits { row_group_rows_max: 8192, row_group_bytes_max: 1 << 20 },
             replication: ReplicaLimits::default(),
             // Twenty row groups of 13 MiB.
             scan_bytes_max: 256 << 20,

@@ -2,12 +2,16 @@
 
 use std::rc::Rc;
 
+use meridian_proto::ColumnId;
 use meridian_proto::schema::TableSchema;
 
 use super::live_segment::LiveSegment;
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
+use crate::error::EngineError;
+use crate::index::Sought;
 use crate::leaf::{LeafCache, RowGroupScan};
-use crate::scan::Bound;
+use crate::pace::breathe_reading;
+use crate::scan::{Bound, ScanStatistics};
 use crate::segment::SegmentReader;
 use crate::visibility::View;
 
@@ -28,13 +32,33 @@ impl<D: Disk> Piece<D> {
         any_of: &[Vec<Bound>],
         view: &View,
     ) -> Vec<Self> {
-        let mut row_groups = reader.prune(schema, bounds);
-        row_groups.retain(|at| reader.may_hold(*at, schema, any_of));
+        let by_key = by_key(reader, segment, schema, bounds, any_of);
+        let mut row_groups = by_key.unwrap_or_else(|| (0..reader.row_groups().len()).collect());
+        row_groups.retain(|at| reader.may_be_within(*at, schema, bounds) && reader.may_hold(*at, schema, any_of));
         if segment.run.is_none() {
             row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| view.sees(min)));
         }
         let piece = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
         row_groups.into_iter().map(piece).collect()
+    }
+
+    /// Leaves out the row groups whose filters have none of the sought values.
+    pub async fn filter(
+        pieces: Vec<Self>,
+        schema: &TableSchema,
+        sought: Option<&Sought>,
+        statistics: &mut ScanStatistics,
+    ) -> Result<Vec<Self>, EngineError> {
+        let Some(sought) = sought else { return Ok(pieces) };
+        let mut left = Vec::new();
+        for piece in pieces {
+            let (may_have, bytes_read) = piece.reader.may_have(piece.row_group, schema, sought).await?;
+            statistics.bytes_read += bytes_read;
+            statistics.row_groups_filtered += u64::from(!may_have);
+            left.extend(may_have.then_some(piece));
+            breathe_reading().await;
+        }
+        Ok(left)
     }
 
     pub fn scan<'a>(
@@ -54,4 +78,28 @@ impl<D: Disk> Piece<D> {
             cache,
         }
     }
+}
+
+/// The row groups that a binary search leaves; `None` unless the segment is sorted by a restricted column.
+fn by_key<F: DiskFile>(
+    reader: &SegmentReader<F>,
+    segment: &LiveSegment<F>,
+    schema: &TableSchema,
+    bounds: &[Bound],
+    any_of: &[Vec<Bound>],
+) -> Option<Vec<usize>> {
+    let order = &segment.stored.order;
+    let first = order.order_by.first().filter(|by| order.segment_by.is_empty() && !by.descending && by.nulls_first)?;
+    let position = schema.position_of(ColumnId(first.column))?;
+    let mut lists = any_of.iter().map(Vec::as_slice).chain(bounds.iter().map(std::slice::from_ref));
+    let list = lists.find(|list| list.iter().all(|bound| bound.column == position))?;
+    let mut ranges: Vec<_> =
+        list.iter().map(|bound| reader.search(&schema.columns[position], bound)).collect::<Option<_>>()?;
+    ranges.sort_unstable_by_key(|range| range.start);
+    let mut row_groups = Vec::new();
+    for range in ranges {
+        let next = row_groups.last().map_or(0, |last| last + 1);
+        row_groups.extend(range.start.max(next)..range.end);
+    }
+    Some(row_groups)
 }

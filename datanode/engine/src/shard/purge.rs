@@ -14,6 +14,7 @@ use super::live_segment::LiveSegment;
 use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use super::{Inner, Shard};
 use crate::deletion::Deletion;
+use crate::deletion_list::Listed;
 use crate::disk::Disk;
 use crate::error::EngineError;
 
@@ -42,11 +43,11 @@ impl<D: Disk> Inner<D> {
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: &Purgeable) -> Result<(), EngineError> {
         let _turn = self.take_turn(chunk).await?;
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
-        let is_due = |(lsn, _): &&(Lsn, Rc<Deletion>)| match which {
+        let is_due = |(lsn, _): &Listed| match which {
             Purgeable::All => true,
             Purgeable::Marked(lsns) => lsns.binary_search(lsn).is_ok(),
         };
-        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions().filter(is_due).cloned().unzip();
+        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions().filter(is_due).unzip();
         let Some(newest) = due.iter().filter_map(|deletion| deletion.commit()).max() else { return Ok(()) };
         self.flush_chunk(chunk).await?;
         // A reader with an older snapshot would miss the removed rows.
@@ -134,20 +135,20 @@ impl<D: Disk> ChunkState<D> {
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
     /// NULL.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
-        self.decided_deletions().next().is_none() || !self.schema.is_narrowed_by(schema)
+        !self.replica.state().deletions.has_committed() || !self.schema.is_narrowed_by(schema)
     }
 
     /// The chunk's mark, which is set now if it has none. History counts from a deletion's commit and not from its
     /// record, since snapshots that were taken while its transaction was open still need the rows (R24).
     fn purge_mark(&mut self, now: Instant) -> Option<(Instant, Rc<[Lsn]>)> {
-        if self.timers.purge_mark.is_none() {
-            let committed: Rc<[Lsn]> = self.decided_deletions().map(|(lsn, _)| *lsn).collect();
-            self.timers.purge_mark = (!committed.is_empty()).then_some((now, committed));
+        if self.timers.purge_mark.is_none() && self.replica.state().deletions.has_committed() {
+            let committed: Rc<[Lsn]> = self.decided_deletions().map(|(lsn, _)| lsn).collect();
+            self.timers.purge_mark = Some((now, committed));
         }
         self.timers.purge_mark.clone()
     }
 
-    fn decided_deletions(&self) -> impl Iterator<Item = &(Lsn, Rc<Deletion>)> {
-        self.replica.state().deletions.iter().filter(|(_, deletion)| deletion.commit().is_some())
+    fn decided_deletions(&self) -> impl Iterator<Item = Listed> + use<D> {
+        self.replica.state().deletions.all().into_iter().filter(|(_, deletion)| deletion.commit().is_some())
     }
 }

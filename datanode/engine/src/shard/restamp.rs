@@ -20,7 +20,8 @@ use super::live_segment::LiveSegment;
 use super::merge::Restamped;
 use super::recovery::Covered;
 use super::rewrite::{CompressionChange, Rewrite, RowEdit};
-use crate::deletion::{Candidates, Deletion, Deletions, Origin};
+use crate::deletion::{Candidates, Deletion, Origin};
+use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::pace::breathe;
@@ -114,7 +115,7 @@ impl<D: Disk> Inner<D> {
 impl Unseen {
     fn new<D: Disk>(state: &ChunkState<D>) -> Self {
         Self {
-            doubted: state.doubted_deletions().cloned().collect(),
+            doubted: state.doubted_deletions().collect(),
             time: state.sort.time,
             schemas: [(state.schema.version, Arc::clone(&state.schema))].into(),
             commits: Commits::new(),
@@ -153,7 +154,7 @@ impl Unseen {
             let Some(schema) = self.schemas.get(&piece.schema_version) else { continue };
             let (batch, _) = piece.added.decode(&schema.arrow())?;
             let left = |seen: &[Rc<Deletion>], origin: Origin| {
-                let deletions = Deletions { seen: seen.to_vec(), schema, time: self.time };
+                let deletions = Deletions::new(seen.to_vec(), schema, self.time);
                 deletions.left(&batch, |_| origin).map_err(|error| error.to_string())
             };
             let Some(spared) = left(&blind, Origin::Committed(Ts(0)))? else { continue };

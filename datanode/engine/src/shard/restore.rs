@@ -182,12 +182,12 @@ impl<D: Disk> Inner<D> {
         cut: Ts,
     ) -> Result<BTreeMap<usize, Vec<u32>>, EngineError> {
         let deletions = chunk.state.borrow().chunk_deletions();
-        if deletions.all.is_empty() && segment.stored.commits.is_none_or(|(_, max)| max <= cut.0) {
+        if deletions.list.is_empty() && segment.stored.commits.is_none_or(|(_, max)| max <= cut.0) {
             return Ok(BTreeMap::new());
         }
         let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
         segment.find_hits(&reader, &deletions).await?;
-        let all: Vec<_> = deletions.all.iter().map(|(_, deletion)| Rc::clone(deletion)).collect();
+        let all: Vec<_> = deletions.list.all().into_iter().map(|(_, deletion)| deletion).collect();
         let mut unseen = segment.hits.of(&all);
         for (number, group) in reader.row_groups().enumerate() {
             if group.commits.is_some_and(|(_, max)| max > cut)

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use meridian_proto::schema::TableSchema;
 use meridian_proto::{Lsn, SegmentId, TableId, Ts};
 
 use super::Inner;
@@ -32,9 +31,7 @@ use crate::order::{Keys, RowOrder, sorted_rows};
 use crate::pace::{breathe, wait_at_most};
 use crate::replica::planted::{Bug, erases_commits, is_planted};
 use crate::scan::SortKey;
-use crate::segment::{
-    self, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, SegmentSummary,
-};
+use crate::segment::{self, SegmentExpectation, SegmentReader, SegmentRows, SegmentSummary};
 
 /// Rows of a new segment, about: a chunk of 100 million rows has four files.
 const SEGMENT_ROWS: usize = 32 << 20;
@@ -217,7 +214,7 @@ fn planted_erasure<D: Disk>(state: &ChunkState<D>, purged: &[Rc<Deletion>]) -> T
     if !erases_commits() {
         return Ts(0);
     }
-    let stays = |deletion: &&Rc<Deletion>| !purged.iter().any(|other| Rc::ptr_eq(deletion, other));
+    let stays = |deletion: &Rc<Deletion>| !purged.iter().any(|other| Rc::ptr_eq(deletion, other));
     let needed = state.deletions().filter(|_| !is_planted(Bug::CommitsErased)).filter(stays).map(|of| of.snapshot);
     needed.fold(state.replica.state().horizon, Ts::min)
 }
@@ -227,7 +224,9 @@ struct Work<'a, D: Disk> {
     chunk: &'a Chunk<D>,
     target: MergeTarget,
     table: TableId,
+    /// The chunk's sort key.
     sort: SortKey,
+    order: &'a RowOrder,
     /// Segments whose files were begun.
     begun: RefCell<Vec<SegmentId>>,
     /// Number of deleted rows of the inputs that are left out.
@@ -244,7 +243,8 @@ impl<'a, D: Disk> Work<'a, D> {
             chunk: &rewrite.chunk,
             target: MergeTarget { schema, keys, erased_upto: planted_erasure(&state, rewrite.purged()) },
             table: state.table,
-            sort: SortKey { segment_by: rewrite.order.segment_by.clone(), time: state.sort.time },
+            sort: state.sort.clone(),
+            order: &rewrite.order,
             begun: RefCell::default(),
             left_out: Cell::new(0),
         })
@@ -348,16 +348,9 @@ impl<'a, D: Disk> Work<'a, D> {
         rows: impl stream::Stream<Item = Result<SegmentRows, EngineError>> + Unpin,
     ) -> Result<SegmentSummary, EngineError> {
         let segment = self.chunk.state.borrow_mut().take_segment();
-        let spec = SegmentSpec {
-            cluster: self.inner.options.cluster,
-            table: self.table,
-            chunk: self.chunk.id,
-            segment,
-            schema: TableSchema::clone(&self.target.schema),
-            sort: self.sort.clone(),
-        };
+        let identity = (self.table, self.chunk.id, segment);
+        let (spec, limits) = self.inner.plan_segment(identity, &self.target.schema, &self.sort, self.order);
         self.begun.borrow_mut().push(segment);
-        let limits = SegmentLimits::default();
         segment::write(&self.inner.disk, &self.chunk.directory, &spec, rows, limits, &breathe).await
     }
 

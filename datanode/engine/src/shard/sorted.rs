@@ -376,8 +376,7 @@ impl<D: Disk> Reading<D> {
     async fn open(&mut self, part: &Part<D>, segment: Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
         let reader = segment.reader(&self.disk, part.chunk.folder(), part.cluster, &self.opened).await?;
         part.chunk.check_not_replaced()?;
-        segment.find_hits(&reader, &part.deletions).await?;
-        let pieces = part.pieces(&reader, &segment);
+        let pieces = part.pieces(&reader, &segment, &mut self.statistics).await?;
         self.statistics.row_groups_pruned += (reader.row_groups().len() - pieces.len()) as u64;
         if pieces.is_empty() {
             self.statistics.segments_pruned += 1;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
-use arrow::compute::concat_batches;
+use arrow::compute::{concat_batches, filter_record_batch};
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
 use futures::future::join;
@@ -16,13 +16,14 @@ use meridian_proto::{ClusterId, Refusal};
 
 use super::Inner;
 use super::budget::{Permit, ScanMemory};
-use super::chunk::Chunk;
+use super::chunk::{Chunk, ChunkState};
 use super::hidden::ChunkDeletions;
 use super::live_segment::LiveSegment;
 use super::live_segment::OpenSegments;
 use super::piece::Piece;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
+use crate::index::Sought;
 use crate::leaf::{LeafCache, SeriesPredicate, Want};
 use crate::pace::{self, breathe_reading};
 use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics};
@@ -36,6 +37,9 @@ const SMALL_ROWS: usize = 256;
 const ROWS_BESIDE_WRITES: usize = 2048;
 /// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
+/// Rows of a row group, beyond two for each sought value, that are tested for deletions one by one. With more, all rows
+/// of the row group are matched with the deletions, and later readers use the result.
+const TESTED_ROWS_MAX: usize = 64;
 
 pub struct ScanStream<D: Disk = GlommioDisk> {
     disk: D,
@@ -49,11 +53,14 @@ pub struct ScanStream<D: Disk = GlommioDisk> {
     schema: std::sync::Arc<TableSchema>,
     /// Columns to read, in the order in which they are returned.
     columns: Vec<Column>,
+    /// Positions of these columns in the schema.
+    positions: Vec<usize>,
     projected: SchemaRef,
     /// Estimated bytes of a decoded row.
     row_bytes: usize,
     bounds: Vec<Bound>,
     any_of: Vec<Vec<Bound>>,
+    sought: Option<Sought>,
     batch_rows: usize,
     want: Want,
     cache: Rc<LeafCache<D::File>>,
@@ -88,16 +95,15 @@ impl<D: Disk> ScanStream<D> {
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
         let (seen, unseen): (Vec<_>, Vec<_>) =
             state.segments.iter().cloned().partition(|segment| segment.may_be_seen(&view));
-        let mut memory = state.visible_in_memory(&view, &scan.columns, &scan.bounds).map_err(rows)?;
         let deletions = state.chunk_deletions();
-        let frozen_rows = state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
-        let statistics = ScanStatistics {
-            rows_scanned: state.memtable.rows() + frozen_rows,
-            segments_pruned: unseen.len() as u64,
-            ..ScanStatistics::default()
-        };
-        memory.reverse();
+        let sought = inner.indexes_of(state.table).sought(&scan, &state.sort, &schema);
         drop(state);
+        let in_memory =
+            |state: &mut ChunkState<D>| state.visible_in_memory((&scan, &view), &scan.columns, sought.as_ref());
+        let (mut memory, rows_scanned) = inner.counting(&chunk, in_memory).map_err(rows)?;
+        let statistics =
+            ScanStatistics { rows_scanned, segments_pruned: unseen.len() as u64, ..ScanStatistics::default() };
+        memory.reverse();
         Ok(Self {
             disk: inner.disk.clone(),
             cluster: inner.options.cluster,
@@ -112,6 +118,8 @@ impl<D: Disk> ScanStream<D> {
             projected: std::sync::Arc::new(Schema::new(fields)),
             bounds: scan.bounds,
             any_of: scan.any_of,
+            sought,
+            positions: scan.columns,
             batch_rows: scan.batch_rows.clamp(1, BATCH_ROWS_MAX),
             facts: if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None },
             want,
@@ -301,10 +309,14 @@ impl<D: Disk> ScanStream<D> {
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
         let reader = segment.reader(&self.disk, self.chunk.folder(), self.cluster, &self.opened).await?;
         self.chunk.check_not_replaced()?;
-        segment.find_hits(&reader, &self.deletions).await?;
         let all = reader.row_groups().len();
-        let mut pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let mut pieces = Piece::filter(pieces, &self.schema, self.sought.as_ref(), &mut self.statistics).await?;
         pieces.retain(|_| self.is_sampled());
+        // Hits that cover a whole segment get into the manifest, and so outlast a restart.
+        if pieces.len() == all && self.sought.is_none() {
+            segment.find_hits(&reader, &self.deletions).await?;
+        }
         self.statistics.row_groups_pruned += (all - pieces.len()) as u64;
         if pieces.is_empty() {
             self.statistics.segments_pruned += 1;
@@ -315,7 +327,35 @@ impl<D: Disk> ScanStream<D> {
         Ok(())
     }
 
+    /// Reads the sought rows of a row group that new deletions may have hit, if they are few. False: they were not read.
+    async fn look_up(&mut self, piece: &Piece<D>) -> Result<bool, Refusal> {
+        let Some(sought) = &self.sought else { return Ok(false) };
+        let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.deletions) else {
+            return Ok(false);
+        };
+        let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
+        let rows_max = TESTED_ROWS_MAX + 2 * sought.longest().values.len();
+        let Some(found) = scan.few_rows(sought, rows_max).await? else { return Ok(false) };
+        let left = piece.segment.left_of(&found, (&self.deletions, span), &self.view)?;
+        let projected = found.batch.project(&self.positions).map_err(rows)?;
+        let batch = filter_record_batch(&projected, &left).map_err(rows)?;
+        self.ready.push_back(self.put_together(std::slice::from_ref(&batch), batch.num_rows()).map_err(rows)?);
+        self.note_read(found.bytes_read, piece.reader.row_group(piece.row_group).rows);
+        Ok(true)
+    }
+
     async fn read_piece(&mut self, piece: Piece<D>) -> Result<(), Refusal> {
+        // The old versions of a row that is updated all the time fill whole row groups.
+        let hidden = self.sought.as_ref().and_then(|_| piece.segment.hits.hidden(piece.row_group, &self.view));
+        if hidden.is_some_and(|hidden| hidden.len() == piece.reader.row_group(piece.row_group).rows) {
+            self.statistics.row_groups_pruned += 1;
+            return Ok(());
+        }
+        if self.look_up(&piece).await? {
+            return Ok(());
+        }
+        let matched = piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.deletions).await?;
+        self.statistics.rows_scanned += if self.sought.is_some() { matched as u64 } else { 0 };
         let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         // R30: a run is answered for as a whole only if this chunk knows its commit, not if only this reader does.
         let is_settled =

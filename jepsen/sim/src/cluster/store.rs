@@ -70,7 +70,7 @@ impl Row {
 impl Rows {
     /// Applies the record that the replica has just acknowledged.
     pub fn apply(&mut self, replica: &Replica, record: &LogRecord) {
-        if let Some((lsn, deletion)) = replica.state().deletions.last().filter(|(lsn, _)| *lsn == record.lsn) {
+        if let Some((lsn, deletion)) = replica.state().deletions.get(record.lsn).map(|of| (&record.lsn, of)) {
             let is_named = |row: Row| deletion.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
             let was_seen = |of: &Version| deletion.saw(Origin::Stage(of.transaction, of.command, of.commit));
             self.0.iter_mut().filter(|of| is_named(of.row) && was_seen(of)).for_each(|of| of.hits.push(*lsn));
@@ -98,7 +98,7 @@ impl Rows {
     }
 
     pub fn visible(&self, replica: &Replica, view: &View) -> Vec<Row> {
-        let hides = |hit: &Lsn| replica.state().deletions.iter().any(|(lsn, of)| lsn == hit && of.is_seen(view));
+        let hides = |hit: &Lsn| replica.state().deletions.get(*hit).is_some_and(|of| of.is_seen(view));
         let is_visible = |of: &&Version| {
             let outcome = of.commit.map_or(Outcome::Undecided, Outcome::Committed);
             view.sees_stage(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
@@ -108,7 +108,7 @@ impl Rows {
 
     /// Removes the rows of all committed deletions (R24).
     pub fn purge(&mut self, replica: &mut Replica) {
-        let committed = replica.state().deletions.iter().filter_map(|(lsn, of)| Some((*lsn, of.commit()?)));
+        let committed = replica.state().deletions.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
         let purged: BTreeMap<Lsn, Ts> = committed.collect();
         replica.raise_horizon(purged.values().max().copied().unwrap_or_default());
         self.0.retain(|of| !of.hits.iter().any(|hit| purged.contains_key(hit)));

@@ -14,7 +14,7 @@ use meridian_proto::rows::encode_rows;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
 use super::counts::{Change, Found, Read};
-use super::table::{Definition, Row};
+use super::table::{Definition, Row, Wanted};
 use super::world::{Activity, ELSEWHERE, HISTORY_MIN, Open, Replica, Snapshot, World, refused};
 
 /// A transaction, as its gateway knows it.
@@ -235,12 +235,35 @@ impl World {
         let own = own.map(|(id, _)| self.with_open(id, |open| open.changes.clone())).unwrap_or_default();
         if self.one_in(4) {
             let (definition, found) = (self.definition.get(), Found::Count(count(primary, scan.clone()).await?));
-            self.model.borrow_mut().note(Read { chunk, snapshot, definition, own: own.clone(), found });
+            self.model.borrow_mut().note(Read {
+                chunk,
+                snapshot,
+                definition,
+                own: own.clone(),
+                wanted: Wanted::default(),
+                found,
+            });
         }
-        let (definition, rows) = self.scan(primary, scan).await?;
-        self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, found: Found::Rows(rows.clone()) });
+        let look = async |wanted: Wanted| {
+            let (bounds, any_of) = wanted.bounds();
+            let (definition, rows) = self.scan(primary, Scan { bounds, any_of, ..scan.clone() }).await?;
+            let (own, found) = (own.clone(), Found::Rows(rows.clone()));
+            self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found });
+            Ok::<_, Refusal>(rows)
+        };
+        // Look-ups come first, since a whole scan leaves them no deletion to match.
+        for _ in 0..self.random(3) {
+            look(self.random_wanted()).await?;
+        }
+        let rows = look(Wanted::default()).await?;
         self.count(Activity::Read);
         Ok(rows)
+    }
+
+    fn random_wanted(&self) -> Wanted {
+        let values = || (0..1 + self.random(5) / 3).map(|_| self.random(self.distinct + 1) as i64).collect();
+        let first = self.random(4) as usize;
+        Wanted((0..4).filter(|column| *column == first || self.one_in(4)).map(|column| (column, values())).collect())
     }
 
     /// The rows, and the definition that they came in. Some readers stall with their sources fixed.
@@ -255,9 +278,13 @@ impl World {
                 self.dawdle().await;
             }
             let next = if let Some(sorted) = &mut sorted { sorted.next().await } else { stream.next().await };
-            let Some(batch) = next else { return Ok((definition, rows)) };
+            let Some(batch) = next else { break };
             rows.extend(definition.rows(&batch?));
         }
+        if stream.statistics().row_groups_filtered > 0 {
+            self.count(Activity::FilteredRowGroup);
+        }
+        Ok((definition, rows))
     }
 
     /// R12: the commits that the holders of these stages tell a reader.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use meridian_proto::{ChunkId, Ts};
 
-use super::table::{Definition, Row};
+use super::table::{Definition, Row, Wanted};
 
 /// The rows that one statement removed and added.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct Read {
     pub definition: Definition,
     /// The earlier statements of the reader's own transaction.
     pub own: Vec<Change>,
+    /// The rows that were asked for.
+    pub wanted: Wanted,
     pub found: Found,
 }
 
@@ -63,7 +65,8 @@ impl Model {
         let seen = self.commits.iter().filter(|(commit, _)| *commit <= read.snapshot).map(|(_, change)| change);
         let mut missing: BTreeMap<Row, i64> = BTreeMap::new();
         let mut count = |rows: &[Row], by: i64| {
-            rows.iter().for_each(|row| *missing.entry(row.under(read.definition)).or_default() += by);
+            let rows = rows.iter().map(|row| row.under(read.definition)).filter(|row| read.wanted.takes(row));
+            rows.for_each(|row| *missing.entry(row).or_default() += by);
         };
         for change in seen.chain(&read.own).filter(|change| change.chunk == read.chunk) {
             count(&change.added, 1);

@@ -9,6 +9,7 @@ use futures::future::{LocalBoxFuture, join_all, pending, select_all, try_join_al
 use futures::{FutureExt, stream};
 use meridian_engine::pace::executor;
 use meridian_engine::replica::Outgoing;
+use meridian_engine::segment::SegmentLimits;
 use meridian_engine::{CompactionLimits, CompressionOrder, CopyPart, OrderBy, Shard, ShardOptions, SimulatedDisk};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal};
@@ -76,7 +77,9 @@ impl World {
 
     pub async fn open_shard(&self, disk: &SimulatedDisk, node: NodeId) -> Result<Replica, String> {
         let opened = Shard::open_on(disk.clone(), self.options(node)).await;
-        opened.map(|(shard, _)| shard).map_err(|error| format!("a shard does not open: {error}"))
+        let (shard, _) = opened.map_err(|error| format!("a shard does not open: {error}"))?;
+        self.set_indexes(&shard);
+        Ok(shard)
     }
 
     fn options(&self, node: NodeId) -> ShardOptions {
@@ -88,6 +91,10 @@ impl World {
             flush_age: Duration::from_millis(200 + self.random(8000)),
             staged_bytes_max: [1 << 10, 1 << 20][self.random(2) as usize],
             memtable_bytes_max: 1 << 20,
+            small_row_group: SegmentLimits {
+                row_group_rows_max: 2 + self.random(12) as usize,
+                ..SegmentLimits::default()
+            },
             compaction: CompactionLimits { overlap_max: small_count, small_count, ..CompactionLimits::default() },
             ..options()
         }
@@ -277,6 +284,11 @@ impl<'a> Life<'a> {
                     shard.compress(chunk, world.epoch(), order).await.map(|_| world.count(Activity::Compression))
                 }
                 6 if is_primary => shard.decompress(chunk, world.epoch()).await.map(drop),
+                7 => {
+                    world.set_indexes(shard);
+                    world.count(Activity::ChangedIndexes);
+                    Ok(())
+                }
                 _ => Ok(()),
             };
             // A follower's replica may be absent, or give way to a copy.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int64Type;
-use meridian_engine::{DeletedRows, SortKey};
+use meridian_engine::{Bound, DeletedRows, SortKey, Value};
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, SchemaVersion, SqlType};
@@ -30,6 +30,28 @@ pub struct Row {
     pub value: i64,
     /// The number and the value of the fourth column.
     pub extra: Option<(u16, i64)>,
+}
+
+/// For some of the first four columns by position, the values of which a row must have one.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted(pub Vec<(usize, Vec<i64>)>);
+
+impl Wanted {
+    pub fn takes(&self, row: &Row) -> bool {
+        let values = [Some(row.time), Some(row.device.into()), Some(row.value), row.extra.map(|(_, extra)| extra)];
+        self.0.iter().all(|(column, wanted)| values[*column].is_some_and(|value| wanted.contains(&value)))
+    }
+
+    /// The bounds of the single values, and the alternatives of the others.
+    pub fn bounds(&self) -> (Vec<Bound>, Vec<Vec<Bound>>) {
+        let point = |column: usize, value: i64| {
+            let value = if column == 1 { Value::Bytes(value.to_string().into_bytes()) } else { Value::Int(value) };
+            Bound { column, min: Some(value.clone()), max: Some(value) }
+        };
+        let lists = self.0.iter().map(|(column, values)| values.iter().map(|value| point(*column, *value)).collect());
+        let (single, several): (Vec<Vec<Bound>>, _) = lists.partition(|list: &Vec<Bound>| list.len() == 1);
+        (single.concat(), several)
+    }
 }
 
 impl Row {

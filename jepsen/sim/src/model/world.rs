@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor;
-use meridian_engine::{ChunkSpec, Shard, SimulatedDisk};
+use meridian_engine::{ChunkSpec, Indexes, Shard, SimulatedDisk};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, Sequence, TableId, TransactionId, Ts};
 use rand::{Rng, SeedableRng};
@@ -30,6 +30,10 @@ pub enum Activity {
     Conflict,
     RollbackToSavepoint,
     Read,
+    /// The filter of an index has spared a look-up a row group.
+    FilteredRowGroup,
+    /// A replica got other indexes, which its old segments lack.
+    ChangedIndexes,
     /// A read was refused because a purge had ended its snapshot.
     EndedSnapshot,
     Compression,
@@ -142,8 +146,20 @@ impl World {
     pub fn spec(&self, chunk: ChunkId) -> ChunkSpec {
         let (definition, replicas) = (self.definition.get(), self.replicas.borrow().clone());
         let (schema, sort) = (definition.schema(), definition.sort());
-        let table = TableId(16_400 + self.cluster.0 as u32);
-        ChunkSpec { chunk, table, replicas, schema, sort, max_read: self.timestamp() }
+        ChunkSpec { chunk, table: self.table(), replicas, schema, sort, max_read: self.timestamp() }
+    }
+
+    /// Gives a replica any key and any indexes. No read may depend on them.
+    pub fn set_indexes(&self, replica: &Replica) {
+        let ids: Vec<_> = self.definition.get().schema().columns.iter().take(4).map(|column| column.id).collect();
+        let mut key: Vec<_> = (0..self.random(3)).map(|_| self.pick(&ids)).collect();
+        key.dedup();
+        let columns = ids.into_iter().filter(|id| key.contains(id) || !self.one_in(3)).collect();
+        replica.set_indexes(&[(self.table(), Indexes { key, columns })].into());
+    }
+
+    fn table(&self) -> TableId {
+        TableId(16_400 + self.cluster.0 as u32)
     }
 
     pub fn epoch(&self) -> Epoch {

@@ -1,6 +1,6 @@
 //! Drops the chunks of a hypertable, and gives the rows of the functions about their sizes.
-//! Columns and their meaning are TimescaleDB's (`sql/size_utils.sql`). Indexes and out-of-line values are part of
-//! segments here, so their own sizes are 0.
+//! Columns and their meaning are TimescaleDB's (`sql/size_utils.sql`). Out-of-line values are part of segments
+//! here, so their own size is 0. Indexes are the filters within segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl StatementCatalog {
             Sizes::ChunkCompression => look.compression_stats(),
             Sizes::HypertableCompression => look.compression_sums(),
             Sizes::Hypertable => look.detailed_size(self),
-            Sizes::Total => vec![parts(Some(look.chunks.iter().map(|(.., sizes)| sizes.bytes).sum())).into()],
+            Sizes::Total => vec![parts_of(look.chunks.iter().map(|(.., sizes)| sizes)).into()],
             Sizes::Chunks => look.chunk_sizes(),
         })
     }
@@ -73,7 +73,7 @@ impl<'a> Look<'a> {
         let sizes = catalog.sizes_of(table).await?;
         // A chunk without sizes was dropped meanwhile.
         let of = |chunk: Arc<Chunk>| {
-            let sizes = *sizes.get(&chunk.id)?;
+            let sizes = sizes.get(&chunk.id)?.clone();
             let node = node_name(catalog, chunk.primary);
             Some((chunk, node, sizes))
         };
@@ -133,25 +133,21 @@ impl<'a> Look<'a> {
 
     /// One row for each data node of the table, and one without a name for the access node, which has no rows.
     fn detailed_size(&self, catalog: &StatementCatalog) -> Vec<Row> {
-        let mut nodes: BTreeMap<String, u64> =
-            data_nodes_of(catalog, self.table).into_iter().map(|node| (node, 0)).collect();
-        for (_, node, sizes) in &self.chunks {
-            *nodes.entry(node.clone()).or_default() += sizes.bytes;
-        }
-        let row = |bytes: u64, node: ScalarValue| {
-            let mut row: Row = parts(Some(bytes)).into();
-            row.push(node);
+        let mut nodes = data_nodes_of(catalog, self.table);
+        nodes.extend(self.chunks.iter().map(|(_, node, _)| node.clone()));
+        let row = |node: Option<String>| {
+            let own = self.chunks.iter().filter(|(_, primary, _)| Some(primary) == node.as_ref());
+            let mut row: Row = parts_of(own.map(|(.., sizes)| sizes)).into();
+            row.push(ScalarValue::Utf8(node));
             row
         };
-        let mut rows: Vec<Row> = nodes.into_iter().map(|(node, bytes)| row(bytes, text(node))).collect();
-        rows.push(row(0, ScalarValue::Utf8(None)));
-        rows
+        nodes.into_iter().map(Some).chain([None]).map(row).collect()
     }
 
     fn chunk_sizes(&self) -> Vec<Row> {
         let row = |(chunk, node, sizes): &(Arc<Chunk>, String, ChunkSizes)| {
             let mut row = vec![text(INTERNAL), text(chunk_name(self.hypertable, chunk.id))];
-            row.extend(parts(Some(sizes.bytes)));
+            row.extend(parts_of([sizes].into_iter()));
             row.push(text(node.clone()));
             row
         };
@@ -160,6 +156,12 @@ impl<'a> Look<'a> {
 }
 
 /// Sizes of the table, its indexes, its out-of-line values, and their sum.
+fn parts_of<'a>(chunks: impl Iterator<Item = &'a ChunkSizes>) -> [ScalarValue; 4] {
+    let (all, indexes) = chunks.fold((0, 0), |sums, sizes| (sums.0 + sizes.bytes, sums.1 + sizes.index_bytes()));
+    [all - indexes, indexes, 0, all].map(count)
+}
+
+/// The same before or after a compression, where indexes count as part of the table.
 fn parts(bytes: Option<u64>) -> [ScalarValue; 4] {
     let known = |value: u64| bytes.map_or(ScalarValue::Int64(None), |_| count(value));
     let all = bytes.unwrap_or_default();

@@ -23,6 +23,7 @@ use meridian_planner_base::outcome::Notice;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::constraint::Constraint;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
     READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
@@ -40,13 +41,17 @@ enum Kind {
     Maintain(MaintenanceCall),
     HypertableSize,
     /// `pg_table_size` or a similar function, by name.
-    RelationSize(&'static str),
+    RelationSize(&'static str, Counted),
     ApproximateRowCount,
 }
 
-/// Functions that return the size of any relation. Indexes are part of the chunks' files, so all of these return the
-/// same number.
-const RELATION_SIZES: [&str; 3] = ["pg_relation_size", "pg_table_size", "pg_total_relation_size"];
+/// The bytes of a relation that a function counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Counted {
+    Own,
+    Indexes,
+    Both,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum MaintenanceCall {
@@ -62,7 +67,10 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => Kind::HypertableSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
-        _ if RELATION_SIZES.contains(&name) => Kind::RelationSize(RELATION_SIZES.into_iter().find(|n| *n == name)?),
+        "pg_relation_size" => Kind::RelationSize("pg_relation_size", Counted::Own),
+        "pg_table_size" => Kind::RelationSize("pg_table_size", Counted::Own),
+        "pg_indexes_size" => Kind::RelationSize("pg_indexes_size", Counted::Indexes),
+        "pg_total_relation_size" => Kind::RelationSize("pg_total_relation_size", Counted::Both),
         _ if name == hidden_name("convert_to_columnstore") => Kind::Maintain(MaintenanceCall::Compress),
         _ if name == hidden_name("convert_to_rowstore") => Kind::Maintain(MaintenanceCall::Decompress),
         _ if name == hidden_name("recompress_chunk") => Kind::Maintain(MaintenanceCall::Recompress),
@@ -82,7 +90,7 @@ impl Kind {
             Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
-            Self::RelationSize(name) => name,
+            Self::RelationSize(name, _) => name,
             Self::ApproximateRowCount => "approximate_row_count",
         }
     }
@@ -241,7 +249,7 @@ impl Call {
         match self.kind {
             Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
             Kind::HypertableSize => self.hypertable_size(&relation).await,
-            Kind::RelationSize(_) => self.relation_size(&relation).await,
+            Kind::RelationSize(_, counted) => self.relation_size(&relation, counted).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
         }
     }
@@ -332,18 +340,30 @@ impl Call {
     }
 
     /// The size of any relation: 0 for a catalog, NULL for an unknown OID.
-    async fn relation_size(&self, relation: &str) -> Result<Answer, SqlError> {
+    async fn relation_size(&self, relation: &str, counted: Counted) -> Result<Answer, SqlError> {
         let sizes = match self.catalog.relation(relation) {
             Ok(Relation::Table(table)) => self.catalog.sizes_of(&table).await?,
             Ok(Relation::Chunk(_, chunk)) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
             Err(error) => {
                 let objects = StatementObjects::new(self.catalog.clone());
                 let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
+                let index_of =
+                    |table: Arc<Table>| Some((table.constraints.iter().find(|of| of.oid == oid)?.clone(), table));
+                if let Some((index, table)) = self.catalog.tables().into_iter().find_map(index_of)
+                    && counted != Counted::Indexes
+                {
+                    return self.catalog.index_bytes(&table, &index).await.map(Answer::Count);
+                }
                 let is_there = objects.name(CatalogType::Regclass, oid)?.is_some();
                 return Ok(if is_there { Answer::Count(0) } else { Answer::Null });
             }
         };
-        Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
+        let bytes = |sizes: &ChunkSizes| match counted {
+            Counted::Own => sizes.bytes - sizes.index_bytes(),
+            Counted::Indexes => sizes.index_bytes(),
+            Counted::Both => sizes.bytes,
+        };
+        Ok(Answer::Count(sizes.values().map(bytes).sum()))
     }
 
     async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {
@@ -363,6 +383,13 @@ impl StatementCatalog {
             return Ok(BTreeMap::new());
         }
         Ok(self.maintenance.sizes(chunks).await?)
+    }
+
+    /// The bytes of the filters of an index's columns, which it shares with other indexes on them.
+    pub(crate) async fn index_bytes(&self, table: &Table, index: &Constraint) -> Result<u64, SqlError> {
+        let sizes = self.sizes_of(table).await?;
+        let filters = sizes.values().flat_map(|sizes| &sizes.filter_bytes);
+        Ok(filters.filter(|(column, _)| index.columns.contains(column)).map(|(_, bytes)| bytes).sum())
     }
 }
 

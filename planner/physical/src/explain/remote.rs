@@ -109,6 +109,8 @@ fn measured(shards: &[&Traffic], shows_reads: bool) -> Vec<(&'static str, Value)
         counts.push(("row groups pruned", sum(|shard| shard.remote().row_groups_pruned)));
         counts.push(("bytes read", sum(|shard| shard.remote().bytes_read)));
     }
+    let filtered = sum(|shard| shard.remote().row_groups_filtered);
+    counts.extend((filtered > 0).then_some(("row groups skipped by indexes", filtered)));
     counts.push(("rows returned", sum(|shard| count(&shard.rows))));
     // Within one process, rows are handed over without encoding.
     counts.extend([("bytes", sum(|shard| count(&shard.bytes)))].into_iter().filter(|(_, bytes)| *bytes > 0));

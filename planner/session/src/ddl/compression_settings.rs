@@ -1,12 +1,15 @@
-//! ALTER TABLE ... SET and RESET with TimescaleDB's options: compression and the width of chunks.
+//! ALTER TABLE ... SET and RESET with TimescaleDB's options: compression, sparse indexes and the width of chunks.
 
 use std::sync::Arc;
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::continuous::time_column;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions};
+use meridian_planner_syntax::statement::AlterCompression;
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
+use meridian_proto::SqlType;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange, SetCompression};
 use meridian_proto::compression::{Compression, CompressionChange, OrderBy, OrderByName};
@@ -18,6 +21,9 @@ use super::hypertable::interval_of;
 use super::{done, named_column};
 use crate::session::Session;
 use crate::stream::cancellable;
+
+/// The method of the indexes that `sparse_index` stands for.
+const SPARSE_METHOD: &str = "bloom";
 
 impl Session {
     pub(crate) async fn set_compression(
@@ -43,7 +49,10 @@ impl Session {
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"timescaledb\""));
         };
-        self.tell_hints(options, &table)?;
+        if options.is_direct == Some(true) {
+            let message = "direct_compress has no effect: rows are always written as encoded columns";
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
         if let Some(interval) = options.chunk_interval {
             let change = DimensionChange::ChunkInterval(interval_of(interval, &time_column(&table)?.sql_type)?);
             let (namespace, table) = (table.namespace.clone(), table.name.clone());
@@ -51,6 +60,9 @@ impl Session {
         }
         if options.is_about_compression() && (hypertable.compression.is_some() || !options.is_reset) {
             self.change_compression(options.change()?, &table, hypertable, &catalog, cancel).await?;
+        }
+        if let Some(columns) = &options.indexed {
+            Box::pin(self.set_sparse_indexes(&table, columns, &catalog, cancel)).await?;
         }
         Ok(done("ALTER TABLE"))
     }
@@ -91,16 +103,29 @@ impl Session {
         Ok(())
     }
 
-    /// Tells which options have no effect.
-    fn tell_hints(&mut self, options: &CompressionOptions, table: &Table) -> Result<(), SqlError> {
-        if let Some(columns) = options.indexed.as_ref().filter(|columns| !columns.is_empty()) {
-            columns.iter().try_for_each(|name| named_column(table, name).map(drop))?;
-            let message = "sparse_index has no effect: scans always skip rows by the ranges of their columns";
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
-        }
-        if options.is_direct == Some(true) {
-            let message = "direct_compress has no effect: rows are always written as encoded columns";
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+    /// Gives these columns a sparse index, and takes it from all others.
+    async fn set_sparse_indexes(
+        &mut self,
+        table: &Arc<Table>,
+        names: &[String],
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        names.iter().try_for_each(|name| named_column(table, name).map(drop))?;
+        self.lock_definition(table, LockMode::ShareRowExclusive, catalog, cancel).await?;
+        let (table, _) = self.definition(table.id).await?;
+        for column in &table.schema.columns {
+            let index = table.constraints.iter().find(|of| of.column_indexed_by(SPARSE_METHOD) == Some(column.id));
+            match (index, names.contains(&column.name)) {
+                (Some(index), false) => self.forget_constraint(table.id, &index.name).await?,
+                // A json has no equality, and so no index.
+                (None, true) if column.sql_type != SqlType::Json => {
+                    let kind = SpecKind::Index(format!("{SPARSE_METHOD} ({})", quote_identifier(&column.name)));
+                    let spec = ConstraintSpec { name: None, columns: vec![column.name.clone()], kind };
+                    self.add_constraint(table.id, &spec, cancel).await?;
+                }
+                _ => {}
+            }
         }
         Ok(())
     }

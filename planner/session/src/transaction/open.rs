@@ -220,6 +220,11 @@ impl OpenTransaction {
                 self.hide_chunks(table, chunks);
                 continue;
             }
+            if matches!(command, Command::AlterTable { .. }) {
+                // Only a command that drops a table needs the view.
+                self.push(&CatalogView::default(), command);
+                continue;
+            }
             self.overlay.jobs.push(command.clone());
             self.ddl.push(command);
         }

@@ -235,8 +235,7 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
     })
 }
 
-/// Parses CREATE INDEX. An index that is not unique is only listed in the catalog. It never speeds up a query, since
-/// chunks are sorted by space key and time.
+/// Parses CREATE INDEX. Whatever its method, each plain column of the index gets filters.
 pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
     let name = create.name.as_ref().map(object_name).transpose()?.map(|name| name.name);
     let columns: Vec<String> = create.columns.iter().filter_map(plain_column).collect();

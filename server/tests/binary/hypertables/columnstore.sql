@@ -112,7 +112,7 @@ SELECT time_interval, segmentby, orderby FROM timescaledb_information.dimensions
     WHERE column_name = 'b' AND hypertable <> 'm'::regclass;
 --> 40 days|-|b
 
--- Hints are checked, and change nothing.
+-- Hints are checked, and change no answer.
 SELECT enabled FROM enable_chunk_skipping('m', 'v');
 --> t
 SELECT * FROM disable_chunk_skipping('m', 'v');

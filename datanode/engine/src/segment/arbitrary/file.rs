@@ -17,7 +17,7 @@ use meridian_proto::types::SqlType;
 use super::super::footer::{ArchivedFooterPage, ArchivedFooterPlace, Footer};
 use super::super::format::{Header, Trailer};
 use super::super::page::{self, PAGE_CHECKSUM_BYTES};
-use super::super::{SEGMENT_VERSION, SegmentExpectation, SegmentReader};
+use super::super::{SegmentExpectation, SegmentReader, UNFILTERED_VERSION};
 use super::{ROWS_MAX, check_column, check_pieces};
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::SimulatedFile;
@@ -53,7 +53,7 @@ fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let (length, rest) = bytes.split_first_chunk::<2>()?;
     let (footer, body) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
     let header = Header {
-        version: SEGMENT_VERSION,
+        version: UNFILTERED_VERSION,
         cluster: CLUSTER,
         chunk: CHUNK,
         segment: SEGMENT,
@@ -63,7 +63,7 @@ fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut file = header.encode();
     file.extend_from_slice(body);
     let footer_offset = file.len() as u64;
-    if let Ok(footer) = Footer::decode(footer, footer_offset) {
+    if let Ok(footer) = Footer::decode(footer, header.version, footer_offset) {
         vouch_for_pages(&mut file, &footer);
     }
     file.extend_from_slice(footer);

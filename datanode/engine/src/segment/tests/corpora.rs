@@ -60,7 +60,7 @@ fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows
 fn what_fuzzing_of_pieces_begins_with_decodes() {
     let file = file();
     let (start, end) = footer_of(&file);
-    let footer = Footer::decode(&file[start..end], start as u64).unwrap();
+    let footer = Footer::decode(&file[start..end], super::super::UNFILTERED_VERSION, start as u64).unwrap();
     let pieces = footer.pieces(0).expect("rows of every 20 seconds have pieces");
     let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, pieces.count.to_native() as usize);
     let directory = bundle(&file, &pieces.directory, u8::MAX, count, rows);
@@ -83,7 +83,7 @@ fn what_fuzzing_of_files_begins_with_is_a_file() {
     let file = file();
     let (start, end) = footer_of(&file);
     let footer = &file[start..end];
-    Footer::decode(footer, start as u64).expect("the footer decodes");
+    Footer::decode(footer, super::super::UNFILTERED_VERSION, start as u64).expect("the footer decodes");
     footer_arbitrary(footer);
     keep_in_corpus("footer", "v5", footer);
     let length = (footer.len() as u16).to_le_bytes();

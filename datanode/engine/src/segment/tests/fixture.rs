@@ -16,7 +16,7 @@ use meridian_proto::schema::TableSchema;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::{SEGMENT_VERSION, SegmentRows};
+use super::super::{SEGMENT_VERSION, SegmentRows, SegmentSpec};
 use super::rows::{self, SHAPES, Shape};
 use super::{Contents, OneFile, file_path, limits, no_pause, open, read_all, schema, spec, write_to};
 use crate::disk::SimulatedDisk;
@@ -46,8 +46,8 @@ fn table() -> TableSchema {
     schema(&types.iter().chain(&types).cloned().collect::<Vec<_>>())
 }
 
-/// A file as this version writes it. Some encodings only pay for many rows.
-fn file_of_v5(table: &TableSchema) -> Vec<u8> {
+/// A file as this release writes it, with filters in version 6. Some encodings only pay for many rows.
+fn file_of(version: u32, table: &TableSchema) -> Vec<u8> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let count = table.columns.len();
     let columns = table.columns.iter().enumerate().map(|(at, column)| {
@@ -63,7 +63,14 @@ fn file_of_v5(table: &TableSchema) -> Vec<u8> {
     let commits = (0..ROWS as u64).map(|row| if row < 400 { 1000 } else { 1000 + row % 4 }).collect();
     let sort = SortKey { segment_by: vec![table.columns[SERIES].id], time: Some(table.columns[TIME].id) };
     let disk = SimulatedDisk::new(1);
-    write_to(&disk, &spec(table, sort), vec![SegmentRows { batch, commits: Some(commits) }], limits(400)).unwrap();
+    let filtered = table.columns.iter().filter(|_| version > 5).map(|column| column.id).collect();
+    write_to(
+        &disk,
+        &SegmentSpec { filtered, ..spec(table, sort) },
+        vec![SegmentRows { batch, commits: Some(commits) }],
+        limits(400),
+    )
+    .unwrap();
     disk.bytes(&file_path()).unwrap()
 }
 
@@ -178,19 +185,29 @@ fn all_of(bytes: Vec<u8>) -> String {
 
 #[test]
 fn a_file_of_version_5_is_read_as_it_was_written() {
-    let (file, text) = ("segment-v5.seg.zst", "segment-v5.txt.zst");
-    if std::env::var_os("MERIDIAN_WRITE_FIXTURES").is_some() {
-        let bytes = file_of_v5(&table());
-        store(text, all_of(bytes.clone()).as_bytes());
-        store(file, &bytes);
-    }
-    let now = all_of(stored(file));
+    let now = all_of(stored("segment-v5.seg.zst"));
     assert!(now.contains("pieces of 3600000000 us") && now.contains("max c4"));
     assert_as_released(5, &now);
 }
 
 #[test]
+fn a_file_of_version_6_is_read_as_it_was_written_and_its_filters_have_its_values() {
+    let (file, text) = ("segment-v6.seg.zst", "segment-v6.txt.zst");
+    if std::env::var_os("MERIDIAN_WRITE_FIXTURES").is_some() {
+        let bytes = file_of(6, &table());
+        store(text, all_of(bytes.clone()).as_bytes());
+        store(file, &bytes);
+    }
+    assert_as_released(6, &all_of(stored(file)));
+    let disk = OneFile::new(stored(file));
+    assert!(open(&disk).filter_bytes().iter().all(|(_, bytes)| bytes.is_some()));
+    assert!(super::filters::assert_all_pass(&disk, &table()) > 10 * ROWS);
+}
+
+#[test]
 fn the_same_rows_make_the_same_header_as_in_the_fixture() {
     // Pages may be encoded better some day, but the header is part of the format.
-    assert_eq!(stored("segment-v5.seg.zst")[..64], file_of_v5(&table())[..64]);
+    for version in 5..=SEGMENT_VERSION {
+        assert_eq!(stored(&format!("segment-v{version}.seg.zst"))[..64], file_of(version, &table())[..64]);
+    }
 }

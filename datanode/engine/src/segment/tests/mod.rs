@@ -3,6 +3,7 @@
 mod corpora;
 mod damage;
 mod every_encoding;
+mod filters;
 mod fixture;
 mod mutation;
 mod pieces;
@@ -67,6 +68,7 @@ fn spec(schema: &TableSchema, sort: SortKey) -> SegmentSpec {
         segment: SEGMENT,
         schema: schema.clone(),
         sort,
+        filtered: Vec::new(),
     }
 }
 

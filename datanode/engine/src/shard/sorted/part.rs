@@ -19,8 +19,9 @@ use super::super::stream::rows as flaw;
 use super::stretch::Key;
 use crate::disk::Disk;
 use crate::error::EngineError;
+use crate::index::Sought;
 use crate::leaf::{LeafCache, RowGroupScan, SortedBy, within};
-use crate::scan::{Bound, Scan};
+use crate::scan::{Bound, Scan, ScanStatistics};
 use crate::segment::SegmentReader;
 use crate::visibility::View;
 
@@ -34,8 +35,9 @@ pub(in crate::shard) struct Part<D: Disk> {
     positions: Vec<usize>,
     pub bounds: Vec<Bound>,
     any_of: Vec<Vec<Bound>>,
+    sought: Option<Sought>,
     segments: Vec<Rc<LiveSegment<D::File>>>,
-    pub deletions: ChunkDeletions,
+    deletions: ChunkDeletions,
     /// Visible rows in memory, with all columns of the table, before any bound is applied.
     memory: Vec<RecordBatch>,
     rows_in_memory: u64,
@@ -50,11 +52,11 @@ impl<D: Disk> Part<D> {
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
-        let memory = state.visible_in_memory(&view, &all, &scan.bounds).map_err(flaw)?;
-        let deletions = state.chunk_deletions();
-        let rows_in_memory = state.memtable.rows() + state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
-        let segments = state.segments.clone();
+        let (deletions, segments) = (state.chunk_deletions(), state.segments.clone());
+        let sought = inner.indexes_of(state.table).sought(scan, &state.sort, &schema);
         drop(state);
+        let in_memory = inner.counting(&chunk, |state| state.visible_in_memory((scan, &view), &all, sought.as_ref()));
+        let (memory, rows_in_memory) = in_memory.map_err(flaw)?;
         Ok(Self {
             chunk,
             cluster: inner.options.cluster,
@@ -64,6 +66,7 @@ impl<D: Disk> Part<D> {
             positions: scan.columns.clone(),
             bounds: scan.bounds.clone(),
             any_of: scan.any_of.clone(),
+            sought,
             segments,
             deletions,
             memory,
@@ -111,8 +114,19 @@ impl<D: Disk> Part<D> {
         Ok(wanted.keys.beginnings(&[end]).map_err(flaw)?.bytes(0).into())
     }
 
-    pub fn pieces(&self, reader: &Rc<SegmentReader<D::File>>, segment: &Rc<LiveSegment<D::File>>) -> Vec<Piece<D>> {
-        Piece::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view)
+    /// The row groups of a segment that may have wanted rows, with the hits of deletions.
+    pub async fn pieces(
+        &self,
+        reader: &Rc<SegmentReader<D::File>>,
+        segment: &Rc<LiveSegment<D::File>>,
+        statistics: &mut ScanStatistics,
+    ) -> Result<Vec<Piece<D>>, EngineError> {
+        let pieces = Piece::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let pieces = Piece::filter(pieces, &self.schema, self.sought.as_ref(), statistics).await?;
+        for piece in &pieces {
+            segment.find_hits_in(reader, piece.row_group, &self.deletions).await?;
+        }
+        Ok(pieces)
     }
 
     pub fn scan_of<'a>(&'a self, piece: &'a Piece<D>, cache: &'a LeafCache<D::File>) -> RowGroupScan<'a, D::File> {

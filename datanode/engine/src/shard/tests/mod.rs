@@ -6,6 +6,7 @@ mod corpora;
 mod deletions;
 mod faults;
 mod flushes;
+mod keys;
 mod leaves;
 mod memory;
 mod purges;

@@ -11,7 +11,7 @@ use crate::replica::planted::{Bug, plant};
 const HISTORY: Duration = Duration::from_secs(600);
 
 /// Deletes the rows with these values, as seen at the snapshot, and adds equal ones.
-fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> Write {
+pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> Write {
     let batch = decode_rows(&rows(values.clone()), &schema().arrow()).unwrap();
     let columns = schema().columns.into_iter().map(|column| column.id).zip(batch.columns());
     let mut hashes = row_hashes(columns, batch.num_rows()).unwrap();
@@ -178,7 +178,7 @@ fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
 #[test]
 fn deletions_are_refused_while_the_listed_ones_fill_their_memory() {
     simulate(1, async {
-        let limited = ShardOptions { deletion_bytes_max: 3000, ..options(&simulated()) };
+        let limited = ShardOptions { deletion_bytes_max: 10_000, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(1), limited).await.unwrap();
         shard.write(write(1, 0..200)).await.unwrap();
         shard.write(reload(2, 20, 0..100)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Functions about a hypertable's time dimension, and those about tablespaces and indexes, which have no effect here.
+//! Functions about a hypertable's time dimension, the size of its indexes, and tablespaces, which have no effect here.
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
@@ -153,13 +153,18 @@ fn leave_chunk(mut call: Call, reason: &str, hint: Option<&str>) -> Answer {
     Ok(nothing())
 }
 
-/// `hypertable_index_size(index)`. Indexes have no files of their own.
+/// `hypertable_index_size(index)`
 pub(super) async fn index_size(mut call: Call) -> Answer {
     let Some(name) = call.text()?.as_deref().map(Name::parse).transpose()? else { return Ok(ScalarValue::Int64(None)) };
     let is_searched = |table: &Table| call.catalog.namespaces(&name).any(|namespace| namespace == table.namespace);
     let mut tables = call.catalog.tables().into_iter().filter(|table| is_searched(table));
-    let table = tables.find(|table| table.constraints.iter().any(|index| index.name == name.name));
-    Ok(ScalarValue::Int64(table.ok_or_else(|| name.not_found())?.hypertable().map(|_| 0)))
+    let found =
+        tables.find_map(|table| Some((table.constraints.iter().find(|of| of.name == name.name)?.clone(), table)));
+    let (index, table) = found.ok_or_else(|| name.not_found())?;
+    if table.hypertable().is_none() {
+        return Ok(ScalarValue::Int64(None));
+    }
+    Ok(ScalarValue::Int64(i64::try_from(call.catalog.index_bytes(&table, &index).await?).ok()))
 }
 
 /// `attach_tablespace(tablespace, hypertable, if_not_attached)`

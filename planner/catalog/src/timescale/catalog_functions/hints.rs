@@ -1,36 +1,66 @@
-//! Functions that steer how TimescaleDB stores chunks. Hints are accepted with a notice, and the others are refused.
+//! Functions that steer how TimescaleDB stores chunks. Chunk skipping is an index, and the others are refused.
 
 use datafusion::scalar::ScalarValue;
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::ColumnId;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN};
+use meridian_proto::catalog::Table;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN};
 
 use super::{Answer, Call, record};
 
+/// The method of the index that stands for chunk skipping. In PostgreSQL it keeps ranges of values, too.
+const METHOD: &str = "brin";
+/// Most bytes of a table's and a column's name in the name of such an index, which has at most 63.
+const NAME_BYTES_MAX: usize = 47;
+
 /// `enable_chunk_skipping(hypertable, column_name, if_not_exists)`
 pub(super) async fn enable_skipping(mut call: Call) -> Answer {
-    let (_, column, _) = skipped_column(&mut call)?;
-    record(&[i32::from(column.0).into(), true.into()])
+    let (mut table, column) = skipped_column(&mut call)?;
+    if table.constraints.iter().any(|index| index.column_indexed_by(METHOD) == Some(column.id)) {
+        call.environment.tell("NOTICE", format!("already enabled for column \"{}\", skipping", column.name), None);
+    } else {
+        let Reply::Oid(oid) = call.catalog.change_now(Command::AllocateOids { count: 1 }).await? else {
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID"));
+        };
+        let name = format!("{}_{}", table.name, column.name);
+        // The OID makes the name unique without a lock on the schema.
+        let name = format!("{}_skip_{oid}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+        let kind = ConstraintKind::Index(format!("{METHOD} ({})", quote_identifier(&column.name)));
+        table.constraints.push(Constraint { oid, name, columns: vec![column.id], kind });
+        call.catalog.change(Command::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
+    }
+    record(&[i32::from(column.id.0).into(), true.into()])
 }
 
 /// `disable_chunk_skipping(hypertable, column_name, if_not_exists)`
 pub(super) async fn disable_skipping(mut call: Call) -> Answer {
-    let (hypertable, _, name) = skipped_column(&mut call)?;
-    record(&[ScalarValue::Int32(i32::try_from(hypertable).ok()), name.into(), false.into()])
+    let (mut table, column) = skipped_column(&mut call)?;
+    let id = table.hypertable().and_then(|hypertable| i32::try_from(hypertable.id).ok());
+    if table.constraints.extract_if(.., |index| index.column_indexed_by(METHOD) == Some(column.id)).count() == 0 {
+        call.environment.tell("NOTICE", format!("not enabled for column \"{}\", skipping", column.name), None);
+    } else {
+        call.catalog.change(Command::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
+    }
+    record(&[ScalarValue::Int32(id), column.name.into(), false.into()])
 }
 
-/// Returns the hypertable's id, and the column's id and name.
-fn skipped_column(call: &mut Call) -> Result<(u32, ColumnId, String), SqlError> {
+/// The hypertable, as earlier calls of the statement have left it, and the column.
+fn skipped_column(call: &mut Call) -> Result<(Table, Column), SqlError> {
     call.environment.check_may_write(call.name)?;
     let (Some(relation), Some(name)) = (call.text()?, call.text()?) else {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "hypertable and column_name cannot be NULL"));
     };
-    let (table, hypertable) = call.hypertable(&relation)?;
-    let column = table.schema.columns.iter().find(|column| column.name == name);
+    let (table, _) = call.hypertable(&relation)?;
+    let column = table.schema.columns.iter().find(|column| column.name == name).cloned();
     let column = column.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))?;
-    let message = format!("{} has no effect: scans always skip rows by the ranges of their columns", call.name);
-    call.environment.tell("NOTICE", message, None);
-    Ok((hypertable.id, column.id, name))
+    let altered = call.catalog.deferred.iter().flat_map(|deferred| deferred.commands()).filter_map(|of| match of {
+        Command::AlterTable { table: altered, .. } if altered.id == table.id => Some(*altered),
+        _ => None,
+    });
+    Ok((altered.last().unwrap_or_else(|| Table::clone(&table)), column))
 }
 
 /// `merge_chunks`, `merge_chunks_concurrently` and `split_chunk`

@@ -1,0 +1,268 @@
+//! The deletions of a chunk until their purge. They are found by position, by transaction, by commit and by row, so
+//! that the work for one row does not grow with their number.
+//!
+//! Readers share the list. They ignore the deletions that were added after they began, and keep those that were purged.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use arrow::array::RecordBatch;
+use arrow::buffer::BooleanBuffer;
+use arrow::error::ArrowError;
+use meridian_proto::schema::TableSchema;
+use meridian_proto::{ColumnId, CommandId, Lsn, TransactionId, Ts};
+
+use crate::deletion::{Candidate, Candidates, DeletedRows, Deletion, Origin};
+
+/// A deletion with the LSN of its record.
+pub type Listed = (Lsn, Rc<Deletion>);
+
+/// Rows by the deletion that hits them.
+pub type RowsHit = BTreeMap<Lsn, (Rc<Deletion>, Vec<u32>)>;
+
+#[derive(Clone, Debug, Default)]
+pub struct DeletionList(Rc<RefCell<Entries>>);
+
+#[derive(Debug, Default)]
+struct Entries {
+    all: Vec<Listed>,
+    /// The deletions that are not in `by_row`.
+    wide: Vec<Listed>,
+    /// Deletions by the low half of a row's hash, then by their snapshots.
+    by_row: BTreeMap<(u64, Ts, Lsn), Rc<Deletion>>,
+    undecided: BTreeMap<TransactionId, Vec<Listed>>,
+    by_commit: BTreeMap<(Ts, Lsn), Rc<Deletion>>,
+}
+
+/// The deletions with an LSN above `after`, up to `upto`.
+#[derive(Clone, Copy, Debug)]
+pub struct Span {
+    pub after: Lsn,
+    pub upto: Lsn,
+}
+
+/// The cheapest way to match some deletions with a batch.
+pub struct Matching {
+    /// The deletions to match one by one.
+    pub singly: Vec<Listed>,
+    /// Whether there are others, which [`DeletionList::hits_by_row`] finds.
+    pub is_by_row: bool,
+}
+
+impl DeletionList {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow().all.is_empty()
+    }
+
+    #[must_use]
+    pub fn has_committed(&self) -> bool {
+        !self.0.borrow().by_commit.is_empty()
+    }
+
+    /// LSN of the last deletion; 0 without any.
+    #[must_use]
+    pub fn newest(&self) -> Lsn {
+        self.0.borrow().all.last().map_or(Lsn(0), |(lsn, _)| *lsn)
+    }
+
+    /// All deletions, in the order of the log.
+    #[must_use]
+    pub fn all(&self) -> Vec<Listed> {
+        self.0.borrow().all.clone()
+    }
+
+    #[must_use]
+    pub fn get(&self, lsn: Lsn) -> Option<Rc<Deletion>> {
+        let all = &self.0.borrow().all;
+        all.binary_search_by_key(&lsn, |(lsn, _)| *lsn).ok().map(|at| Rc::clone(&all[at].1))
+    }
+
+    pub fn has_any(&self, span: Span, is_wanted: impl Fn(&Deletion) -> bool) -> bool {
+        span.of(&self.0.borrow().all).iter().any(|(_, deletion)| is_wanted(deletion))
+    }
+
+    /// The deletions of a committed transaction.
+    #[must_use]
+    pub fn committed_by(&self, transaction: TransactionId, commit: Ts) -> Vec<Rc<Deletion>> {
+        let entries = self.0.borrow();
+        let then = entries.by_commit.range((commit, Lsn(0))..=(commit, Lsn(u64::MAX))).map(|(_, deletion)| deletion);
+        then.filter(|deletion| deletion.transaction == transaction).cloned().collect()
+    }
+
+    /// R20: whether another transaction has deleted one of the rows since the snapshot, or is about to.
+    #[must_use]
+    pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
+        let entries = self.0.borrow();
+        let others = entries.undecided.iter().filter(|(other, _)| **other != transaction);
+        let undecided = others.flat_map(|(_, listed)| listed).map(|(_, deletion)| deletion);
+        let later = entries.by_commit.range((snapshot, Lsn(u64::MAX))..).map(|(_, deletion)| deletion);
+        undecided.chain(later).any(|deletion| deletion.conflicts(transaction, snapshot, rows))
+    }
+
+    /// Adds a deletion behind all others.
+    pub fn push(&mut self, (lsn, deletion): Listed) {
+        let mut entries = self.0.borrow_mut();
+        match deletion.rows.listed_hashes() {
+            Some(hashes) => {
+                let entry = |hash: &u128| ((*hash as u64, deletion.snapshot, lsn), Rc::clone(&deletion));
+                entries.by_row.extend(hashes.iter().map(entry));
+            }
+            None => entries.wide.push((lsn, Rc::clone(&deletion))),
+        }
+        match deletion.commit() {
+            Some(commit) => drop(entries.by_commit.insert((commit, lsn), Rc::clone(&deletion))),
+            None => entries.undecided.entry(deletion.transaction).or_default().push((lsn, Rc::clone(&deletion))),
+        }
+        entries.all.push((lsn, deletion));
+    }
+
+    pub fn commit(&mut self, transaction: TransactionId, commit: Ts) {
+        let mut entries = self.0.borrow_mut();
+        for (lsn, deletion) in entries.undecided.remove(&transaction).unwrap_or_default() {
+            deletion.set_commit(commit);
+            entries.by_commit.insert((commit, lsn), deletion);
+        }
+    }
+
+    /// Takes back and returns an undecided transaction's deletions from a command on.
+    pub fn undo(&mut self, transaction: TransactionId, from: CommandId) -> Vec<Listed> {
+        let entries = &mut *self.0.borrow_mut();
+        let Some(own) = entries.undecided.get_mut(&transaction) else { return Vec::new() };
+        let undone: Vec<Listed> = own.extract_if(.., |(_, deletion)| deletion.command >= from).collect();
+        if own.is_empty() {
+            entries.undecided.remove(&transaction);
+        }
+        let Some((first, _)) = undone.first() else { return undone };
+        for (lsn, deletion) in &undone {
+            // Segments may have cached the rows that the deletion hits.
+            deletion.undo();
+            for hash in deletion.rows.listed_hashes().unwrap_or_default() {
+                entries.by_row.remove(&(*hash as u64, deletion.snapshot, *lsn));
+            }
+        }
+        for list in [&mut entries.all, &mut entries.wide] {
+            let start = list.partition_point(|(lsn, _)| lsn < first);
+            list.extract_if(start.., |(_, deletion)| deletion.is_undone()).for_each(drop);
+        }
+        undone
+    }
+
+    /// Removes and returns purged deletions. The others move to a new list, since readers of old files need all.
+    pub fn forget(&mut self, is_purged: impl Fn(Lsn) -> bool) -> Vec<Listed> {
+        let (purged, left): (Vec<_>, Vec<_>) = self.all().into_iter().partition(|(lsn, _)| is_purged(*lsn));
+        *self = left.into_iter().collect();
+        purged
+    }
+
+    #[must_use]
+    pub fn matching(&self, span: Span, rows: usize) -> Matching {
+        let entries = self.0.borrow();
+        let is_by_row = span.of(&entries.all).len() > rows;
+        Matching { singly: span.of(if is_by_row { &entries.wide } else { &entries.all }).to_vec(), is_by_row }
+    }
+
+    /// Adds the hits on some rows that [`Matching::singly`] leaves out.
+    pub fn hits_by_row(
+        &self,
+        span: Span,
+        (candidates, rows): (&mut Candidates<'_>, Range<usize>),
+        origin: impl Fn(usize) -> Origin,
+        hits: &mut RowsHit,
+    ) -> Result<(), ArrowError> {
+        let entries = self.0.borrow();
+        for row in rows {
+            for (lsn, deletion) in entries.listed_under(&candidates.row(row, origin(row))?, span) {
+                hits.entry(lsn).or_insert_with(|| (deletion, Vec::new())).1.push(row as u32);
+            }
+        }
+        Ok(())
+    }
+
+    /// The deletions that hit a row. One may be left out if each reader that sees it sees another one that hits.
+    #[must_use]
+    pub fn hitting(&self, row: &Candidate, span: Span) -> Vec<Rc<Deletion>> {
+        let entries = self.0.borrow();
+        let wide = span.of(&entries.wide).iter().filter(|(_, of)| of.saw(row.origin) && of.rows.names(row)).cloned();
+        entries.listed_under(row, span).into_iter().chain(wide).map(|(_, deletion)| deletion).collect()
+    }
+}
+
+impl Entries {
+    fn listed_under(&self, row: &Candidate, span: Span) -> Vec<Listed> {
+        let low = row.hash as u64;
+        let least = if let Origin::Committed(commit) = row.origin { commit } else { Ts(0) };
+        let (mut found, mut earlier) = (Vec::new(), None::<&Deletion>);
+        for ((_, _, lsn), deletion) in self.by_row.range((low, least, Lsn(0))..=(low, Ts(u64::MAX), Lsn(u64::MAX))) {
+            // A row that returns to its values again and again is named by all later deletions of these values.
+            if earlier.and_then(Deletion::commit).is_some_and(|commit| commit <= deletion.snapshot) {
+                break;
+            }
+            let is_hit = *lsn <= span.upto && deletion.saw(row.origin) && deletion.rows.names(row);
+            if is_hit && !earlier.is_some_and(|earlier| deletion.follows(earlier)) {
+                earlier = Some(deletion);
+                found.extend((*lsn > span.after).then(|| (*lsn, Rc::clone(deletion))));
+            }
+        }
+        found
+    }
+}
+
+impl FromIterator<Listed> for DeletionList {
+    fn from_iter<T: IntoIterator<Item = Listed>>(deletions: T) -> Self {
+        let mut list = Self::default();
+        deletions.into_iter().for_each(|listed| list.push(listed));
+        list
+    }
+}
+
+impl Span {
+    pub const ALL: Self = Self { after: Lsn(0), upto: Lsn(u64::MAX) };
+
+    fn of(self, list: &[Listed]) -> &[Listed] {
+        let list = &list[..list.partition_point(|(lsn, _)| *lsn <= self.upto)];
+        &list[list.partition_point(|(lsn, _)| *lsn <= self.after)..]
+    }
+}
+
+/// Deletions that remove rows from memory for good.
+pub struct Deletions<'a> {
+    seen: Vec<Rc<Deletion>>,
+    /// The same deletions, for batches with fewer rows than they are.
+    listed: OnceCell<DeletionList>,
+    schema: &'a TableSchema,
+    time: Option<ColumnId>,
+}
+
+impl<'a> Deletions<'a> {
+    #[must_use]
+    pub fn new(seen: Vec<Rc<Deletion>>, schema: &'a TableSchema, time: Option<ColumnId>) -> Self {
+        Self { seen, listed: OnceCell::new(), schema, time }
+    }
+
+    /// Mask of the rows that are not deleted; `None`: none is deleted. The batch must have all columns of the table.
+    pub fn left(
+        &self,
+        batch: &RecordBatch,
+        origin: impl Fn(usize) -> Origin,
+    ) -> Result<Option<BooleanBuffer>, ArrowError> {
+        if self.seen.is_empty() || batch.num_rows() == 0 {
+            return Ok(None);
+        }
+        let mut candidates = Candidates::try_new(batch, self.schema, self.time)?;
+        let mut is_deleted = vec![false; batch.num_rows()];
+        if self.seen.len() > batch.num_rows() {
+            let listed = self.listed.get_or_init(|| (1..).map(Lsn).zip(self.seen.iter().cloned()).collect());
+            for (row, is_deleted) in is_deleted.iter_mut().enumerate() {
+                *is_deleted = !listed.hitting(&candidates.row(row, origin(row))?, Span::ALL).is_empty();
+            }
+        } else {
+            for deletion in &self.seen {
+                candidates.hits(deletion, &origin)?.into_iter().for_each(|row| is_deleted[row as usize] = true);
+            }
+        }
+        Ok(is_deleted.contains(&true).then(|| BooleanBuffer::collect_bool(is_deleted.len(), |row| !is_deleted[row])))
+    }
+}

@@ -1,0 +1,190 @@
+//! The keys and indexes of a table, as a shard uses them, and the values that a scan seeks in their columns.
+//!
+//! Indexes are a wish that each replica follows by itself. No answer depends on them: a segment says in its footer
+//! which filters it has. Values that a bound takes for equal have one hash, which is part of the segment format.
+
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::datatypes::{
+    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int16Type, Int32Type,
+    Int64Type, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+};
+use meridian_proto::schema::TableSchema;
+use meridian_proto::{ColumnId, SqlType, numeric};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::order::{OrderColumn, RowOrder};
+use crate::scan::{Bound, Scan, SortKey, Value};
+
+/// The columns by which a table's rows are looked up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Indexes {
+    /// Columns by which segments are sorted instead of the chunk's sort key: the primary key of a plain table.
+    pub key: Vec<ColumnId>,
+    /// Columns of all keys, foreign keys and indexes.
+    pub columns: Vec<ColumnId>,
+}
+
+/// The indexed columns that a scan restricts to single values. Each wanted row has one of these in each column.
+#[derive(Debug)]
+pub struct Sought {
+    pub columns: Vec<SoughtColumn>,
+}
+
+#[derive(Debug)]
+pub struct SoughtColumn {
+    /// Position in the table's schema.
+    pub position: usize,
+    /// The values with their hashes, sorted by hash.
+    pub values: Vec<(u64, Bound)>,
+}
+
+impl Indexes {
+    /// The order of the rows in a segment that is not compressed.
+    pub(crate) fn order(&self, sort: &SortKey, schema: &TableSchema) -> RowOrder {
+        let key = self.key.iter().copied().filter(|id| schema.column(*id).is_some());
+        let order_by: Vec<_> = key.map(OrderColumn::ascending).collect();
+        if order_by.is_empty() { RowOrder::from(sort) } else { RowOrder { segment_by: Vec::new(), order_by } }
+    }
+
+    /// The columns that get filters in a segment of this order. Zone maps and directories find series and times.
+    pub(crate) fn filtered(&self, sort: &SortKey, order: &RowOrder, schema: &TableSchema) -> Vec<ColumnId> {
+        let is_filtered = |id: &ColumnId| {
+            schema.column(*id).is_some_and(|column| has_hashes(&column.sql_type))
+                && !sort.has(*id)
+                && !order.segment_by.contains(id)
+        };
+        self.columns.iter().copied().filter(is_filtered).collect()
+    }
+
+    /// Whether the table is a plain one, of which applications read single rows.
+    pub(crate) fn wants_small_row_groups(&self, sort: &SortKey) -> bool {
+        !self.key.is_empty() || (sort.time.is_none() && !self.columns.is_empty())
+    }
+
+    /// `None` for a scan that names no value of an index, or only whole series or moments.
+    pub(crate) fn sought(&self, scan: &Scan, sort: &SortKey, schema: &TableSchema) -> Option<Sought> {
+        let of_column = |id: &ColumnId| {
+            let position = schema.position_of(*id)?;
+            let lists = scan.bounds.iter().map(std::slice::from_ref).chain(scan.any_of.iter().map(Vec::as_slice));
+            let sql_type = &schema.columns[position].sql_type;
+            lists.filter_map(|list| SoughtColumn::of(position, sql_type, list)).min_by_key(|of| of.values.len())
+        };
+        let columns: Vec<SoughtColumn> = self.columns.iter().filter_map(of_column).collect();
+        let ids = || columns.iter().map(|column| schema.columns[column.position].id);
+        let names_points = columns.len() > 1 && ids().any(|id| Some(id) == sort.time);
+        (names_points || ids().any(|id| !sort.has(id))).then_some(Sought { columns })
+    }
+}
+
+impl Sought {
+    /// The column with the most values.
+    ///
+    /// # Panics
+    /// Without columns.
+    #[must_use]
+    pub fn longest(&self) -> &SoughtColumn {
+        self.columns.iter().max_by_key(|column| column.values.len()).expect("a column is sought")
+    }
+}
+
+impl SoughtColumn {
+    /// `None` unless each of the alternatives is one value of this column.
+    fn of(position: usize, sql_type: &SqlType, alternatives: &[Bound]) -> Option<Self> {
+        let hashed = |bound: &Bound| {
+            (bound.column == position).then(|| hash_of(bound, sql_type))?.map(|hash| (hash, bound.clone()))
+        };
+        let mut values = alternatives.iter().map(hashed).collect::<Option<Vec<_>>>()?;
+        values.sort_unstable_by_key(|(hash, _)| *hash);
+        (!values.is_empty()).then_some(Self { position, values })
+    }
+
+    #[must_use]
+    pub fn has(&self, hash: u64) -> bool {
+        self.values.binary_search_by_key(&hash, |(hash, _)| *hash).is_ok()
+    }
+}
+
+/// The form in which the values of a type are hashed.
+#[derive(Clone, Copy)]
+enum Form {
+    Int,
+    Float,
+    Decimal,
+    Bytes,
+    /// The bytes of a numeric of any size, without the zeros that it shows.
+    NumericKey,
+}
+
+fn form_of(data_type: &DataType) -> Option<Form> {
+    use DataType::{Date32, Int16, Int32, Int64, Time64, Timestamp};
+    Some(match data_type {
+        Int16 | Int32 | Int64 | Date32 | Time64(TimeUnit::Microsecond) | Timestamp(TimeUnit::Microsecond, _) => {
+            Form::Int
+        }
+        DataType::Float32 | DataType::Float64 => Form::Float,
+        DataType::Decimal128(..) => Form::Decimal,
+        DataType::Utf8 | DataType::Binary | DataType::FixedSizeBinary(_) => Form::Bytes,
+        DataType::LargeBinary => Form::NumericKey,
+        _ => return None,
+    })
+}
+
+pub(crate) fn has_hashes(sql_type: &SqlType) -> bool {
+    form_of(&sql_type.arrow()).is_some()
+}
+
+/// The hash of all values within a bound; `None` if they may have several, or the bound has another type.
+fn hash_of(bound: &Bound, sql_type: &SqlType) -> Option<u64> {
+    match (form_of(&sql_type.arrow())?, bound.min.as_ref()?, bound.max.as_ref()?) {
+        (Form::Int, Value::Int(min), Value::Int(max)) => (min == max).then(|| hash_int(*min)),
+        // The two zeros are equal, and NaN equals nothing.
+        (Form::Float, Value::Float(min), Value::Float(max)) => (min == max).then(|| hash_float(*min)),
+        (Form::Decimal, Value::Decimal(min), Value::Decimal(max)) => (min == max).then(|| hash_decimal(*min)),
+        (Form::Bytes, Value::Bytes(min), Value::Bytes(max)) => (min == max).then(|| xxh3_64(min)),
+        // All byte strings between two that begin with a key begin with it, too.
+        (Form::NumericKey, Value::Bytes(min), Value::Bytes(max)) => {
+            let (key, _) = numeric::split_key(min)?;
+            max.starts_with(key).then(|| xxh3_64(key))
+        }
+        _ => None,
+    }
+}
+
+/// The hash of each row, and any number for NULL. `None` for a type without hashes.
+pub(crate) fn hashes_of(column: &ArrayRef) -> Option<Vec<u64>> {
+    fn numbers<T: ArrowPrimitiveType>(column: &ArrayRef, hash: impl Fn(T::Native) -> u64) -> Option<Vec<u64>> {
+        Some(column.as_primitive_opt::<T>()?.values().iter().map(|value| hash(*value)).collect())
+    }
+    fn bytes<'a>(values: impl Iterator<Item = Option<&'a [u8]>>) -> Vec<u64> {
+        values.map(|value| value.map_or(0, xxh3_64)).collect()
+    }
+    match column.data_type() {
+        DataType::Int16 => numbers::<Int16Type>(column, |value| hash_int(value.into())),
+        DataType::Int32 => numbers::<Int32Type>(column, |value| hash_int(value.into())),
+        DataType::Date32 => numbers::<Date32Type>(column, |value| hash_int(value.into())),
+        DataType::Int64 => numbers::<Int64Type>(column, hash_int),
+        DataType::Time64(_) => numbers::<Time64MicrosecondType>(column, hash_int),
+        DataType::Timestamp(..) => numbers::<TimestampMicrosecondType>(column, hash_int),
+        DataType::Float32 => numbers::<Float32Type>(column, |value| hash_float(value.into())),
+        DataType::Float64 => numbers::<Float64Type>(column, hash_float),
+        DataType::Decimal128(..) => numbers::<Decimal128Type>(column, hash_decimal),
+        DataType::Utf8 => Some(bytes(column.as_string::<i32>().iter().map(|text| text.map(str::as_bytes)))),
+        DataType::Binary => Some(bytes(column.as_binary::<i32>().iter())),
+        DataType::FixedSizeBinary(_) => Some(bytes(column.as_fixed_size_binary().iter())),
+        DataType::LargeBinary => Some(bytes(column.as_binary::<i64>().iter().map(|value| value.map(numeric::key)))),
+        _ => None,
+    }
+}
+
+fn hash_int(value: i64) -> u64 {
+    xxh3_64(&value.to_le_bytes())
+}
+
+fn hash_float(value: f64) -> u64 {
+    // Adding zero turns minus zero into zero.
+    xxh3_64(&(value + 0.0).to_le_bytes())
+}
+
+fn hash_decimal(value: i128) -> u64 {
+    xxh3_64(&value.to_le_bytes())
+}

@@ -1,0 +1,244 @@
+//! Finds rows in memory by the values of indexed columns. The first reader that seeks some columns builds a hash table
+//! of them, and later ones add the rows that have arrived since. So writes cost nothing, and unused indexes no memory.
+//!
+//! Rows are numbered in order of arrival, among the committed ones or within a stage. Merges keep these numbers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
+use arrow::error::ArrowError;
+use meridian_proto::key_hash::Prehashed;
+use meridian_proto::{TransactionId, Ts};
+
+use super::findings::Reading;
+use crate::deletion::{Candidates, Origin};
+use crate::deletion_list::Span;
+use crate::index::{Sought, hashes_of};
+
+/// Rows that one reader adds to a hash table, about. It scans the others, since the shard cannot yield meanwhile.
+const ADDED_ROWS_MAX: usize = 128 << 10;
+/// Rows beyond two for each sought value that a reader tests one by one. It finds more of them faster by a scan.
+const TESTED_ROWS_MAX: usize = 256;
+/// Most hash tables over the same rows. Each combination of columns has its own.
+const TABLES_MAX: usize = 8;
+/// The end of a chain.
+const END: u32 = u32::MAX;
+
+/// A batch among others, whose rows are numbered through.
+pub(super) trait Numbered {
+    /// The number of the first row.
+    fn first(&self) -> usize;
+    fn batch(&self) -> &RecordBatch;
+
+    fn end(&self) -> usize {
+        self.first() + self.batch().num_rows()
+    }
+}
+
+/// The hash tables of the committed rows, and those of each stage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LookUps {
+    tables: RefCell<BTreeMap<Option<TransactionId>, Vec<Table>>>,
+    bytes: Cell<usize>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Table {
+    /// Positions of the hashed columns.
+    positions: Vec<usize>,
+    chains: HashMap<u64, Chain, Prehashed>,
+    /// For each row, the next one in its chain.
+    next: Vec<u32>,
+    deleted: Vec<Deleted>,
+}
+
+/// The rows with one hash, the newest first.
+#[derive(Clone, Copy, Debug)]
+struct Chain {
+    row: u32,
+    /// First entry in [`Table::deleted`]. A row that is updated all the time has thousands.
+    deleted: u32,
+}
+
+/// A row that a reader has found deleted, and has taken out of its chain.
+#[derive(Clone, Copy, Debug)]
+struct Deleted {
+    row: u32,
+    next: u32,
+    /// A snapshot from which on this row and all behind it are deleted.
+    since: Ts,
+}
+
+/// One reader's search among some batches.
+struct Search<'a, T, O> {
+    batches: &'a [T],
+    reading: &'a Reading<'a>,
+    /// The origin of a row of a batch; `None` if the reader does not see it.
+    origin: O,
+    found: Vec<usize>,
+    tested: usize,
+    /// Number of further rows that may be tested without being taken out of their chain.
+    tests_left: usize,
+}
+
+impl LookUps {
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    pub fn forget(&mut self, stage: TransactionId) {
+        let tables = self.tables.get_mut().remove(&Some(stage)).unwrap_or_default();
+        *self.bytes.get_mut() -= tables.iter().map(Table::bytes).sum::<usize>();
+    }
+
+    /// Adds the visible rows that may have the sought values to `visible`. Returns the batches that are left to scan.
+    pub fn find<'a, T: Numbered>(
+        &self,
+        (stage, batches): (Option<TransactionId>, &'a [T]),
+        reading: &Reading<'_>,
+        origin: impl Fn(&T, usize) -> Option<Origin>,
+        visible: &mut Vec<RecordBatch>,
+    ) -> Result<&'a [T], ArrowError> {
+        let Some(sought) = reading.sought.filter(|_| !batches.is_empty()) else { return Ok(batches) };
+        let (positions, hashes) = keys_of(sought);
+        let mut tables = self.tables.borrow_mut();
+        let Some(table) = table_of(tables.entry(stage).or_default(), positions) else { return Ok(batches) };
+        let before = table.bytes();
+        let (covered, rest) = batches.split_at(table.extend(batches));
+        let tests_left = TESTED_ROWS_MAX + 2 * hashes.len();
+        let mut search = Search { batches: covered, reading, origin, found: Vec::new(), tested: 0, tests_left };
+        let searched = hashes.iter().try_for_each(|hash| table.search(*hash, &mut search));
+        self.bytes.set(self.bytes.get() + table.bytes() - before);
+        searched?;
+        if search.tests_left == 0 {
+            return Ok(batches);
+        }
+        reading.skipped.update(|skipped| skipped + table.next.len().saturating_sub(search.tested));
+        search.gather(visible).map(|()| rest)
+    }
+}
+
+/// The columns to hash, and the distinct hashes to seek. Of several lists only the longest one is used.
+fn keys_of(sought: &Sought) -> (Vec<usize>, Vec<u64>) {
+    let longest = sought.longest().position;
+    let (mut positions, mut hashes) = (Vec::new(), vec![0]);
+    for column in sought.columns.iter().filter(|column| column.values.len() == 1 || column.position == longest) {
+        positions.push(column.position);
+        hashes = hashes.iter().flat_map(|all| column.values.iter().map(|(hash, _)| combined(*all, *hash))).collect();
+    }
+    hashes.sort_unstable();
+    hashes.dedup();
+    (positions, hashes)
+}
+
+fn combined(all: u64, hash: u64) -> u64 {
+    all.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(hash)
+}
+
+fn table_of(tables: &mut Vec<Table>, positions: Vec<usize>) -> Option<&mut Table> {
+    let at = tables.iter().position(|table| table.positions == positions).unwrap_or(tables.len());
+    if at == tables.len() && at < TABLES_MAX {
+        tables.push(Table { positions, ..Table::default() });
+    }
+    tables.get_mut(at)
+}
+
+impl Table {
+    fn bytes(&self) -> usize {
+        self.chains.capacity() * size_of::<(u64, Chain)>()
+            + self.next.capacity() * size_of::<u32>()
+            + self.deleted.capacity() * size_of::<Deleted>()
+    }
+
+    /// Adds new rows. Returns the number of batches whose rows are all in the table.
+    fn extend(&mut self, batches: &[impl Numbered]) -> usize {
+        let rows_max = self.next.len() + ADDED_ROWS_MAX;
+        let mut covered = batches.partition_point(|rows| rows.end() <= self.next.len());
+        while let Some(rows) = batches.get(covered).filter(|rows| rows.first() < rows_max) {
+            let (known, count) = (self.next.len() - rows.first(), rows.end() - self.next.len());
+            let mut hashes = vec![0; count];
+            for position in &self.positions {
+                let of_column = hashes_of(&rows.batch().column(*position).slice(known, count));
+                let of_column = of_column.expect("a column is sought only if its type has hashes");
+                hashes.iter_mut().zip(of_column).for_each(|(all, hash)| *all = combined(*all, hash));
+            }
+            for hash in hashes {
+                let chain = self.chains.entry(hash).or_insert(Chain { row: END, deleted: END });
+                let row = self.next.len() as u32;
+                self.next.push(std::mem::replace(&mut chain.row, row));
+            }
+            covered += 1;
+        }
+        covered
+    }
+
+    fn search<T: Numbered, O: Fn(&T, usize) -> Option<Origin>>(
+        &mut self,
+        hash: u64,
+        search: &mut Search<'_, T, O>,
+    ) -> Result<(), ArrowError> {
+        let Some(chain) = self.chains.get_mut(&hash) else { return Ok(()) };
+        let mut entry = self.deleted.get(chain.deleted as usize);
+        while let Some(deleted) = entry.filter(|of| search.tests_left > 0 && !search.reading.view.sees(of.since)) {
+            search.test(deleted.row as usize)?;
+            search.tests_left -= 1;
+            entry = self.deleted.get(deleted.next as usize);
+        }
+        let (mut previous, mut row) = (None::<u32>, chain.row);
+        while row != END && search.tests_left > 0 {
+            let next = self.next[row as usize];
+            if let Some(commit) = search.test(row as usize)? {
+                *previous.map_or(&mut chain.row, |previous| &mut self.next[previous as usize]) = next;
+                let since = self.deleted.get(chain.deleted as usize).map_or(commit, |last| last.since.max(commit));
+                self.deleted.push(Deleted { row, next: chain.deleted, since });
+                chain.deleted = self.deleted.len() as u32 - 1;
+            } else {
+                previous = Some(row);
+                search.tests_left -= 1;
+            }
+            row = next;
+        }
+        Ok(())
+    }
+}
+
+impl<T: Numbered, O: Fn(&T, usize) -> Option<Origin>> Search<'_, T, O> {
+    fn batch_of(&self, number: usize) -> &T {
+        &self.batches[self.batches.partition_point(|rows| rows.end() <= number)]
+    }
+
+    /// Notes a row if it is visible. Returns the commit timestamp of its deletion, if that is known.
+    fn test(&mut self, number: usize) -> Result<Option<Ts>, ArrowError> {
+        self.tested += 1;
+        let Reading { view, deletions, schema, time, .. } = *self.reading;
+        let rows = self.batch_of(number);
+        let Some(origin) = (self.origin)(rows, number - rows.first()) else { return Ok(None) };
+        let mut hitting = Vec::new();
+        if !deletions.is_empty() {
+            let row = rows.batch().slice(number - rows.first(), 1);
+            hitting = deletions.hitting(&Candidates::try_new(&row, schema, time)?.row(0, origin)?, Span::ALL);
+        }
+        self.found.extend(hitting.iter().all(|deletion| !deletion.is_seen(view)).then_some(number));
+        Ok(hitting.iter().filter_map(|deletion| deletion.commit()).min())
+    }
+
+    /// Adds the rows that were found, projected and in order of arrival.
+    fn gather(mut self, visible: &mut Vec<RecordBatch>) -> Result<(), ArrowError> {
+        self.found.sort_unstable();
+        let mut left = self.found.as_slice();
+        while let Some(number) = left.first() {
+            let rows = self.batch_of(*number);
+            let (here, later) = left.split_at(left.partition_point(|number| *number < rows.end()));
+            let wanted = UInt32Array::from_iter_values(here.iter().map(|number| (number - rows.first()) as u32));
+            let projected = rows.batch().project(self.reading.columns)?;
+            visible.push(match projected.num_columns() {
+                0 => projected.slice(0, here.len()),
+                _ => take_record_batch(&projected, &wanted)?,
+            });
+            left = later;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Finds the row groups that may have given values: by the order of a key, and by the filters of indexes.
+
+use std::ops::Range;
+
+use meridian_proto::ColumnId;
+use meridian_proto::schema::{Column, TableSchema};
+
+use super::filter;
+use super::footer::{ArchivedFooterPlace, ArchivedFooterRowGroup};
+use super::reader::{PagePlace, SegmentReader, What};
+use crate::disk::DiskFile;
+use crate::error::EngineError;
+use crate::index::{Sought, has_hashes};
+use crate::scan::Bound;
+
+impl<F: DiskFile> SegmentReader<F> {
+    /// Each column that could have filters, with their bytes if it has them.
+    pub fn filter_bytes(&self) -> Vec<(ColumnId, Option<u64>)> {
+        let bytes = |places: &[ArchivedFooterPlace]| places.iter().map(|of| u64::from(of.bytes.to_native())).sum();
+        let columns = self.footer().columns().iter().enumerate().filter(|(_, (_, sql_type))| has_hashes(sql_type));
+        columns.map(|(at, (id, _))| (*id, self.footer().filters_of(at).map(bytes))).collect()
+    }
+
+    /// The row groups that may have a value within the bound, in a file that is sorted by this column, NULL first.
+    /// `None` if zone maps do not follow that order. Only a file with filters is sure to have the order of its manifest.
+    pub fn search(&self, column: &Column, bound: &Bound) -> Option<Range<usize>> {
+        let (at, _) = self.filters(column).filter(|_| !column.sql_type.arrow().is_floating())?;
+        let groups = self.footer().get().row_groups.as_slice();
+        let is_null = |group: &ArchivedFooterRowGroup| group.pages[at].null_count == group.rows;
+        let end = bound.max.as_ref().map_or(groups.len(), |max| {
+            groups.partition_point(|group| is_null(group) || group.pages[at].zone.reaches_down_to(max))
+        });
+        let start = bound.min.as_ref().map_or(0, |min| {
+            groups[..end].partition_point(|group| is_null(group) || !group.pages[at].zone.reaches_up_to(min))
+        });
+        Some(start..end)
+    }
+
+    /// Whether the filters of a row group let a value of each sought column pass, and the number of bytes read.
+    pub async fn may_have(
+        &self,
+        row_group: usize,
+        schema: &TableSchema,
+        sought: &Sought,
+    ) -> Result<(bool, u64), EngineError> {
+        let mut bytes_read = 0;
+        for of in &sought.columns {
+            let column = &schema.columns[of.position];
+            let Some((at, places)) = self.filters(column) else { continue };
+            let place = PagePlace::of_bundle(&places[row_group], What::Filter { row_group, column: column.id });
+            let stored = self.load(vec![place], true).await?;
+            bytes_read += stored.bytes_read;
+            let (filter, zone) = (stored.get(place), &self.footer().get().row_groups[row_group].pages[at].zone);
+            if !of.values.iter().any(|(hash, bound)| filter::may_have(filter, *hash) && zone.may_match(bound)) {
+                return Ok((false, bytes_read));
+            }
+        }
+        Ok((true, bytes_read))
+    }
+
+    /// The column's position in the file and its filters, unless the file has it as another type.
+    fn filters(&self, column: &Column) -> Option<(usize, &[ArchivedFooterPlace])> {
+        let at = self.position_of(column.id)?;
+        let places = self.footer().filters_of(at)?;
+        (self.footer().columns()[at].1.arrow() == column.sql_type.arrow()).then_some((at, places))
+    }
+}

@@ -1,0 +1,60 @@
+//! Tells the shards which keys and indexes the catalog's tables have. Every replica builds its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_client::cluster::{CatalogView, CatalogWatch};
+use meridian_engine::{Indexes, Shard};
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+
+use crate::bridge::{Lane, ShardHandle};
+
+/// Passes changes of indexes on, for as long as the node runs.
+pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
+    let (mut views, mut older) = (catalog.subscribe(), Arc::<CatalogView>::default());
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        let changed = Arc::new(changes(&view, &older));
+        for shard in shards.iter().filter(|_| !changed.is_empty()) {
+            let changed = Arc::clone(&changed);
+            let set = move |shard: Shard| async move {
+                shard.set_indexes(&changed);
+                Ok(())
+            };
+            // The call fails only for a shard that has stopped.
+            let _ = shard.call(Lane::Control, set).await;
+        }
+        older = view;
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The tables whose indexes differ between two views. A dropped table has none.
+fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, Indexes> {
+    if view.has_definitions_of(older) {
+        return BTreeMap::new();
+    }
+    let change = |id: TableId| {
+        let [now, before] = [view, older].map(|view| view.table(id));
+        if now.zip(before).is_some_and(|(now, before)| Arc::ptr_eq(now, before)) {
+            return None;
+        }
+        let [now, before] = [now, before].map(|table| table.map(|table| indexes_of(table)).unwrap_or_default());
+        (now != before).then_some((id, now))
+    };
+    let dropped = older.tables().filter(|table| view.table(table.id).is_none());
+    view.tables().chain(dropped).filter_map(|table| change(table.id)).collect()
+}
+
+fn indexes_of(table: &Table) -> Indexes {
+    let is_looked_up = |constraint: &&Constraint| !matches!(constraint.kind, ConstraintKind::Check(_));
+    let mut columns: Vec<_> = table.constraints.iter().filter(is_looked_up).flat_map(|of| of.columns.clone()).collect();
+    columns.sort_unstable();
+    columns.dedup();
+    let key = table.primary_key().filter(|_| table.hypertable().is_none());
+    Indexes { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns }
+}
