@@ -8,11 +8,12 @@ use meridian_client::cluster::CatalogView;
 use meridian_client::cluster::sequence_reached;
 use meridian_proto::catalog::Setting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
-use meridian_proto::object::{Object, ObjectKind, Sequence};
-use meridian_proto::role::{DATABASE_OID, PUBLIC_SCHEMA_OID};
+use meridian_proto::database::Database;
+use meridian_proto::job::Job;
+use meridian_proto::object::{Comment, Object, ObjectKind, Sequence};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{Refusal, Ts, wire};
+use meridian_proto::{DatabaseId, Refusal, Ts, wire};
 
 use crate::runner::{Runner, deadline, now};
 
@@ -59,9 +60,13 @@ impl Runner {
 }
 
 impl Cut {
-    /// Temporary tables, and those of open transactions, are left out.
+    /// Temporary objects, those of open transactions, and those of unfinished databases are left out.
+    fn has(&self, database: DatabaseId, namespace: &str) -> bool {
+        workspace_of(namespace).is_none() && self.view.database(database).is_some_and(|of| of.builder.is_none())
+    }
+
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.view.tables().filter(|table| workspace_of(&table.namespace).is_none())
+        self.view.tables().filter(|table| self.has(table.database, &table.namespace))
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
@@ -69,7 +74,7 @@ impl Cut {
     }
 
     fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.view.objects().filter(|object| workspace_of(&object.namespace).is_none())
+        self.view.objects().filter(|object| self.has(object.database, &object.namespace))
     }
 
     /// The backup's contents, given an image for each chunk.
@@ -81,9 +86,10 @@ impl Cut {
 
     fn catalog(&self) -> Result<Vec<CatalogObject>, Refusal> {
         let view = &self.view;
-        let mut oids: BTreeSet<u32> = [DATABASE_OID, PUBLIC_SCHEMA_OID].into();
+        let mut oids: BTreeSet<u32> = view.databases().flat_map(|of| [of.id.0, of.id.public_schema()]).collect();
         oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
         let mut catalog: Vec<_> = oids.iter().map(|oid| CatalogObject::Access((*view.access(*oid)).clone())).collect();
+        catalog.extend(view.databases().map(|database| CatalogObject::Database(Database::clone(database))));
         catalog.extend(self.tables().map(|table| CatalogObject::Table(Table::clone(table))));
         catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))));
         for object in self.objects() {
@@ -93,10 +99,13 @@ impl Cut {
             catalog.extend(reached.map(|value| CatalogObject::Setting(Setting { name, value })));
         }
         catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
-        let jobs = view.jobs().filter(|job| job.action.is_some() || oids.contains(&job.table.0));
+        let home = |job: &Job| if job.action.is_some() { job.database.0 } else { job.table.0 };
+        let jobs = view.jobs().filter(|job| job.is_backup_policy() || oids.contains(&home(job)));
         catalog.extend(jobs.map(|job| CatalogObject::Job((**job).clone())));
         // The catalog drops the comments of objects that are left out.
-        catalog.extend(view.comments().map(|comment| CatalogObject::Comment((**comment).clone())));
+        let comments =
+            view.comments().map(|((object, column), text)| Comment { object, column, text: text.to_owned() });
+        catalog.extend(comments.map(CatalogObject::Comment));
         Ok(catalog)
     }
 

@@ -64,7 +64,7 @@ fn paused_jobs(catalog: &[CatalogObject]) -> Option<String> {
     });
     let ids = Some(scheduled.collect::<Vec<_>>().join(", ")).filter(|ids| !ids.is_empty())?;
     Some(format!(
-        "jobs are not scheduled, since retention might drop rows at once; start those that ran before with: \
+        "jobs are not scheduled, since retention might drop rows at once; start those that ran before, in each database, with: \
          SELECT alter_job(job_id, scheduled => true) FROM timescaledb_information.jobs WHERE job_id IN ({ids})"
     ))
 }
@@ -134,7 +134,9 @@ fn floors(catalog: &[CatalogObject]) -> Floors {
             }
             CatalogObject::Object(object) => object.oid,
             CatalogObject::Role(role) => role.id.0,
-            CatalogObject::Comment(comment) => comment.object,
+            CatalogObject::Database(database) => database.id.0,
+            // The key of a schema `public` lies above all OIDs.
+            CatalogObject::Comment(comment) if comment.object < u32::MAX / 2 => comment.object,
             _ => 0,
         };
         floors.oid = floors.oid.max(oid);

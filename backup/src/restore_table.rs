@@ -1,11 +1,13 @@
 //! Restores one table beside those that exist. It gets new OIDs, and other names where its own are taken (R37).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, Table, TableKind};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
+use meridian_proto::database::{Database, Databases, stored_or_initial};
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
@@ -13,7 +15,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, TransferKind};
-use meridian_proto::{Refusal, RoleId, TableId};
+use meridian_proto::{ClusterId, Refusal, RoleId, TableId};
 
 use crate::choose::{Point, Source};
 use crate::load::{Plan, Restored};
@@ -31,6 +33,10 @@ pub struct Relation {
 
 #[derive(Clone, Debug)]
 pub struct TableRestore {
+    /// The database that gets the table.
+    pub target: Arc<Database>,
+    /// Name of the database that had the table, if that is another one.
+    pub database: Option<String>,
     pub table: Relation,
     /// The schemas in which a table without a schema is looked for, in order.
     pub search_path: Vec<String>,
@@ -56,10 +62,12 @@ struct Adoption<'a> {
 
 impl Runner {
     pub async fn restore_table(&self, asked: &TableRestore) -> Result<Restored, Refusal> {
-        let (listed, candidates) = self.candidates(&asked.point, Some(self.cluster_id().await?)).await?;
+        let own = self.cluster_id().await?;
+        let (listed, candidates) = self.candidates(&asked.point, Some(own)).await?;
         let name = &asked.table.name;
         for at in candidates {
-            let source = self.open_source(&listed, at).await?;
+            let mut source = self.open_source(&listed, at).await?;
+            narrow(&mut source, asked, own);
             match (find(&source, asked), asked.point.as_of) {
                 (Some((table, new)), _) => {
                     return self.load(&source, self.plan_table(&source, table, new, asked).await?).await;
@@ -77,7 +85,8 @@ impl Runner {
         Err(with_hint(
             UNDEFINED_TABLE,
             message,
-            "The argument cluster looks among the backups of another cluster.".to_owned(),
+            "The arguments database and cluster look in another database, or among the backups of another cluster."
+                .to_owned(),
         ))
     }
 
@@ -89,7 +98,7 @@ impl Runner {
         asked: &TableRestore,
     ) -> Result<Plan, Refusal> {
         let mark = source.mark(asked.point.as_of, Some(old.id))?;
-        let view = self.cluster.confirmed_view(deadline()).await?;
+        let view = self.cluster.confirmed_view(deadline()).await?.of_database(asked.target.id);
         let mut adoption = Adoption::try_new(source, &view, old, new)?;
         adoption.adopt_types()?;
         let constraints = adoption.table.constraints.iter().map(|constraint| constraint.oid);
@@ -105,6 +114,25 @@ impl Runner {
         let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
         Ok(Plan { kind: TransferKind::TableRestore, mark, floors: Floors::default(), tables, objects, notices })
     }
+}
+
+/// Leaves only the tables and objects of the database that is meant. That is the target itself, under whichever name
+/// the backup has it, or else an earlier database with the target's name.
+fn narrow(source: &mut Source, asked: &TableRestore, own: ClusterId) {
+    let stored = source.catalog.iter().filter_map(|object| match object {
+        CatalogObject::Database(database) => Some((database.id, Arc::new(database.clone()))),
+        _ => None,
+    });
+    let stored: Databases = stored.collect();
+    let databases = stored_or_initial(&stored);
+    let itself = databases.get(&asked.target.id).filter(|_| asked.database.is_none() && source.backup.cluster == own);
+    let name = asked.database.as_ref().unwrap_or(&asked.target.name);
+    let meant = itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|of| of.id);
+    source.catalog.retain(|object| match object {
+        CatalogObject::Table(table) => Some(table.database) == meant,
+        CatalogObject::Object(object) => Some(object.database) == meant,
+        _ => true,
+    });
 }
 
 /// The table of that name, or the one that stores the continuous aggregate of that name.
@@ -142,7 +170,7 @@ impl<'a> Adoption<'a> {
             let hint = "Give new_name, or rename the one that exists.".to_owned();
             return Err(with_hint(DUPLICATE_TABLE, format!("relation \"{name}\" already exists"), hint));
         }
-        let mut table = Table { namespace, name, ..old.clone() };
+        let mut table = Table { database: view.current_database(), namespace, name, ..old.clone() };
         table.constraints.retain(|constraint| constraint.foreign().is_none());
         Ok(Self { source, view, old, table, oids: BTreeMap::new(), taken })
     }
@@ -195,6 +223,7 @@ impl<'a> Adoption<'a> {
             let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
             let mut object =
                 Object { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
+            object.database = self.table.database;
             let next_value = format!("nextval('{}')", path_of(&object).replace('\'', "''"));
             if let ObjectKind::Sequence(sequence) = &mut object.kind
                 && let Some((table, id)) = &mut sequence.owner

@@ -10,7 +10,7 @@ use meridian_proto::sqlstate::{
     ADMIN_SHUTDOWN, INVALID_PARAMETER_VALUE, OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, TRANSACTION_RESOLUTION_UNKNOWN,
 };
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response};
 use tower::{BoxError, service_fn};
@@ -40,6 +40,7 @@ pub(crate) struct Endpoints {
     stubs: Arc<[Stub]>,
     current: Arc<AtomicUsize>,
     authorization: AsciiMetadataValue,
+    database: Option<BinaryMetadataValue>,
     pub deadline: Option<Duration>,
     pub retry_for: Duration,
 }
@@ -60,7 +61,8 @@ impl Endpoints {
         let mut authorization: AsciiMetadataValue = basic.parse().expect("Base64 is valid in a header");
         authorization.set_sensitive(true);
         let Options { deadline, retry_for, .. } = *options;
-        Ok(Self { stubs, current: Arc::default(), authorization, deadline, retry_for })
+        let database = options.database.as_ref().map(|name| BinaryMetadataValue::from_bytes(name.as_bytes()));
+        Ok(Self { stubs, current: Arc::default(), authorization, database, deadline, retry_for })
     }
 
     /// The end of a call that starts now.
@@ -86,6 +88,9 @@ impl Endpoints {
             let node = self.current.load(Ordering::Relaxed);
             let mut request = Request::new(message.clone());
             request.metadata_mut().insert("authorization", self.authorization.clone());
+            if let Some(database) = &self.database {
+                request.metadata_mut().insert_bin("database-bin", database.clone());
+            }
             let error = match until(expiry, attempt(self.stubs[node].clone(), request)).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,

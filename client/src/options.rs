@@ -9,6 +9,7 @@ pub struct Options {
     pub(crate) urls: String,
     pub(crate) user: String,
     pub(crate) password: String,
+    pub(crate) database: Option<String>,
     pub(crate) root_certificates: Option<Vec<u8>>,
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
     pub(crate) deadline: Option<Duration>,
@@ -25,6 +26,7 @@ impl Options {
             urls: urls.into(),
             user: "meridian".to_owned(),
             password: String::new(),
+            database: None,
             root_certificates: None,
             identity: None,
             deadline: None,
@@ -35,6 +37,11 @@ impl Options {
     /// The SQL role and its password; `meridian` without a password by default. Only TLS hides the password.
     pub fn credentials(self, user: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: user.into(), password: password.into(), ..self }
+    }
+
+    /// The database; `meridian` by default.
+    pub fn database(self, name: impl Into<String>) -> Self {
+        Self { database: Some(name.into()), ..self }
     }
 
     /// PEM certificates to trust instead of the system's bundle.

@@ -112,6 +112,8 @@ mod tests {
             column(5, "rack", SqlType::Int4),
         ];
         Table {
+            database: meridian_proto::DatabaseId::MAIN,
+            skips_foreign_keys: false,
             id: TableId(16_384),
             namespace: "public".to_owned(),
             name: "cpu".to_owned(),

@@ -11,6 +11,7 @@ mod compression;
 mod tables;
 mod constraints;
 mod continuous;
+mod databases;
 mod dimensions;
 mod eras;
 mod history;
@@ -28,6 +29,7 @@ mod roles;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod templates;
 mod transfers;
 mod validate;
 mod workspaces;
@@ -42,6 +44,7 @@ use meridian_proto::catalog::{
     Table,
 };
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::database::{Database, Databases};
 use meridian_proto::job::{FIRST_JOB, Job};
 use meridian_proto::object::{Comment, Object};
 use meridian_proto::placement::PlacementCommand;
@@ -49,7 +52,7 @@ use meridian_proto::role::{Access, Role};
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
 };
 pub(crate) use proposals::LeaderMark;
 use proposals::Proposals;
@@ -68,9 +71,13 @@ pub type Outcome = Result<Reply, Refusal>;
 pub struct Catalog {
     version: CatalogVersion,
     counters: Counters,
+    /// The database whose objects the running command names. Between commands it is the default one.
+    scope: DatabaseId,
+    /// Empty as long as they are those that a cluster begins with.
+    databases: Databases,
     tables: BTreeMap<TableId, Arc<Table>>,
-    /// Tables by SQL schema and name.
-    names: BTreeMap<(String, String), TableId>,
+    /// Tables by database, SQL schema and name.
+    names: BTreeMap<(DatabaseId, String, String), TableId>,
     groups: BTreeMap<GroupId, Arc<PlacementGroup>>,
     chunks: OrdMap<ChunkId, Arc<Chunk>>,
     cells: OrdMap<Cell, ChunkId>,
@@ -240,9 +247,14 @@ impl Catalog {
             Command::OpenWorkspace { node } => self.open_workspace(node),
             Command::AllocateOids { count } => self.allocate_oids(count),
             Command::SetComment(comment) => {
-                self.put_comment(comment);
+                self.put_comment(Comment { object: self.scope.key_of(comment.object), ..comment });
                 Ok(Reply::Done)
             }
+            Command::CreateDatabase { database, owner, template } => {
+                self.create_database(version, *database, owner, template)
+            }
+            Command::AlterDatabase(database) => self.alter_database(*database),
+            Command::DropDatabase(id) => self.drop_database(id),
             Command::Workspace { .. } | Command::Batch(_) => {
                 Err(Refusal::Protocol("a batch within a batch".to_owned()))
             }
@@ -351,6 +363,7 @@ impl Catalog {
                 CatalogObject::Comment(Comment::clone(self.comments.get(&(*object, *column))?))
             }
             CatalogObjectKey::Job(id) => CatalogObject::Job(Job::clone(self.jobs.get(id)?)),
+            CatalogObjectKey::Database(id) => CatalogObject::Database(Database::clone(self.databases.get(id)?)),
         })
     }
 
@@ -370,6 +383,7 @@ impl Catalog {
         let settings = self.settings.iter();
         (self.groups.values().map(|group| CatalogObject::Group(PlacementGroup::clone(group))))
             .chain(self.nodes.values().map(|node| CatalogObject::Node(Node::clone(node))))
+            .chain(self.databases.values().map(|database| CatalogObject::Database(Database::clone(database))))
             .chain(self.tables.values().map(|table| CatalogObject::Table(Table::clone(table))))
             .chain(
                 self.chunks
@@ -408,7 +422,7 @@ impl Catalog {
 
     fn put_table(&mut self, table: Table) {
         self.changed.insert(CatalogObjectKey::Table(table.id));
-        self.names.insert((table.namespace.clone(), table.name.clone()), table.id);
+        self.names.insert(name_of(&table), table.id);
         self.tables.insert(table.id, Arc::new(table));
     }
 
@@ -440,6 +454,10 @@ impl Catalog {
         self.changed.insert(CatalogObjectKey::Node(node.id));
         self.nodes.insert(node.id, Arc::new(node));
     }
+}
+
+fn name_of(table: &Table) -> (DatabaseId, String, String) {
+    (table.database, table.namespace.clone(), table.name.clone())
 }
 
 fn chunk_cell(chunk: &Chunk) -> Cell {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
 use meridian_proto::placement::PlacementCommand;
-use meridian_proto::{CatalogVersion, Incarnation, NodeId, ProducerId, Sequence, wire};
+use meridian_proto::{CatalogVersion, Incarnation, NodeId, wire};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -279,7 +279,7 @@ async fn take(group: &Group, step: Step) {
 }
 
 async fn attempt(group: &Group, command: Command) {
-    let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+    let proposal = Proposal::once(command);
     match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => {
             if let Err(refusal) = answer.outcome {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use meridian_proto::command::Command;
 use meridian_proto::time_mark::TimeMark;
-use meridian_proto::{CatalogVersion, ProducerId, Sequence, Ts};
+use meridian_proto::{CatalogVersion, Ts};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
@@ -231,8 +231,7 @@ impl Runner {
 
     async fn extend(&self) -> Result<(), Failure> {
         let upto = Ts(self.group.read(|state| state.catalog.oracle_upto()).0 + WINDOW);
-        let proposal =
-            Proposal { producer: ProducerId(0), sequence: Sequence(0), command: Command::ExtendOracle { upto } };
+        let proposal = Proposal::once(Command::ExtendOracle { upto });
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
         let late = |_| Failure::Unavailable("no quorum takes the next window of timestamps".to_owned());
         let (answer, leadership) = proposed.map_err(late)??;

@@ -272,6 +272,7 @@ impl Group {
             command: Some(proposal.command.clone().into()),
             producer: proposal.producer.0,
             sequence: proposal.sequence.0,
+            database: proposal.database.wire(),
         };
         let mut bytes = request.encode_to_vec();
         bytes.extend(LeaderMark { mark: self.0.start.mark.0 }.encode_to_vec());

@@ -24,8 +24,8 @@ use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::workspace::WorkspaceStep;
 use meridian_proto::{
-    CatalogVersion, ClusterId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, TimeUs, Ts, WIRE_VERSION,
-    wire,
+    CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, TimeUs, Ts,
+    WIRE_VERSION, wire,
 };
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -244,7 +244,8 @@ fn decode_proposal(request: wire::ProposeRequest) -> Result<Proposal, Refusal> {
     if matches!(command, Command::NoteMarks { .. }) {
         return Err(Refusal::Protocol("only the leader logs marks".to_owned()));
     }
-    Ok(Proposal { producer: ProducerId(request.producer), sequence: Sequence(request.sequence), command })
+    let database = DatabaseId::of_wire(request.database);
+    Ok(Proposal { producer: ProducerId(request.producer), sequence: Sequence(request.sequence), database, command })
 }
 
 impl Running {
@@ -312,7 +313,7 @@ impl Running {
     /// Proposes a command of this service. If another member leads, returns its address.
     async fn command(&self, command: Command) -> Result<Result<Reply, String>, Refusal> {
         self.check_space(&command)?;
-        let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+        let proposal = Proposal::once(command);
         match tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(&proposal)).await {
             Ok(Ok((answer, _))) => answer.outcome.map(Ok),
             Ok(Err(Failure::NotLeader(leader))) => Ok(Err(leader)),
@@ -633,7 +634,8 @@ fn takes_space(command: &Command) -> bool {
         | Command::CreateObject { .. }
         | Command::AlterObject(_)
         | Command::AdvanceSequence { .. }
-        | Command::CreateRole(_)
+        | Command::CreateDatabase { .. } | Command::AlterDatabase(_)
+| Command::CreateRole(_)
         | Command::AlterRole(_)
         | Command::ChangeAccess { .. }
         | Command::CreateJob(_)
@@ -648,7 +650,7 @@ fn takes_space(command: &Command) -> bool {
         Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
         // DROP TABLE locks its table in a workspace.
         Command::OpenWorkspace { .. } => false,
-        Command::DropTable { .. }
+        Command::DropDatabase(_) | Command::DropTable { .. }
         | Command::StartNode { .. }
         | Command::SetNodeState { .. }
         | Command::Placement(_)

@@ -73,7 +73,7 @@ fn commands() -> Vec<Command> {
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let (mut catalog, mut all, mut seeds) = (Catalog::default(), vec![u8::MAX], Vec::new());
     for (index, command) in (1..).zip(commands()) {
-        let request = wire::ProposeRequest { command: Some(command.into()), producer: 5, sequence: index };
+        let request = wire::ProposeRequest { command: Some(command.into()), producer: 5, sequence: index, database: 0 };
         let bytes = request.encode_to_vec();
         all.extend_from_slice(&(bytes.len() as u16).to_le_bytes());
         all.extend_from_slice(&bytes);

@@ -501,7 +501,8 @@ async fn a_new_member_gets_an_image_when_the_log_is_gone() {
 async fn a_repeated_proposal_is_applied_once_across_leaders() {
     let mut lab = Lab::new(3).await;
     let leader = lab.wait_leader().await;
-    let request = wire::ProposeRequest { command: Some(create_table("cpu").into()), producer: 77, sequence: 1 };
+    let request =
+        wire::ProposeRequest { command: Some(create_table("cpu").into()), producer: 77, sequence: 1, database: 0 };
     let first = lab.raw(leader).propose(request.clone()).await.unwrap().into_inner();
     assert!(matches!(first.outcome, Some(wire::propose_response::Outcome::Reply(_))));
     lab.nodes[leader].stop().await;
@@ -620,7 +621,7 @@ async fn bad_requests_are_refused_and_others_unaffected() {
     let sqlstate = |status: tonic::Status| Refusal::from_status(status).sqlstate().to_owned();
     assert_eq!(sqlstate(raw.propose(wire::ProposeRequest::default()).await.unwrap_err()), "08P01");
     let extend = wire::Command::from(Command::ExtendOracle { upto: Ts(u64::MAX) });
-    let request = wire::ProposeRequest { command: Some(extend), producer: 0, sequence: 0 };
+    let request = wire::ProposeRequest { command: Some(extend), producer: 0, sequence: 0, database: 0 };
     assert_eq!(sqlstate(raw.propose(request).await.unwrap_err()), "08P01");
     let cluster_id = lab.nodes[0].status().await.cluster_id;
     for (wire_version, cluster_id) in [(99, cluster_id.clone()), (WIRE_VERSION, "0".repeat(32))] {

@@ -2,8 +2,10 @@
 
 use crate::compression::Compression;
 use crate::constraint::{Constraint, Generated, GeneratedKind};
+use crate::database::Database;
 use crate::ids::{
-    CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, Slot, TableId,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId,
+    Slot, TableId,
 };
 use crate::job::Job;
 use crate::object::{Comment, Object};
@@ -23,6 +25,8 @@ pub const CHUNK_INTERVAL_US_DEFAULT: i64 = 7 * crate::time::US_PER_DAY;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     pub id: TableId,
+    /// Assigned by the catalog: that of the command which creates the table.
+    pub database: DatabaseId,
     /// SQL schema, `public` by default.
     pub namespace: String,
     pub name: String,
@@ -38,6 +42,8 @@ pub struct Table {
     /// ids.
     pub last_column: ColumnId,
     pub generated: Vec<Generated>,
+    /// Set by DISABLE TRIGGER ALL: writes to the table neither check nor follow foreign keys.
+    pub skips_foreign_keys: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -307,6 +313,7 @@ pub enum CatalogObject {
     Job(Job),
     Workspace(Workspace),
     Comment(Comment),
+    Database(Database),
 }
 
 /// Key of an object of the catalog.
@@ -325,6 +332,7 @@ pub enum CatalogObjectKey {
     Job(JobId),
     Workspace(u32),
     Comment(u32, ColumnId),
+    Database(DatabaseId),
 }
 
 impl CatalogObject {
@@ -342,6 +350,7 @@ impl CatalogObject {
             Self::Workspace(workspace) => CatalogObjectKey::Workspace(workspace.oid),
             Self::Comment(comment) => CatalogObjectKey::Comment(comment.object, comment.column),
             Self::Job(job) => CatalogObjectKey::Job(job.id),
+            Self::Database(database) => CatalogObjectKey::Database(database.id),
         }
     }
 }

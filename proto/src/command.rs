@@ -4,7 +4,8 @@ use crate::catalog::{Cell, Dimension, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::Progress;
-use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
+use crate::database::Database;
+use crate::ids::{ChunkId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
 use crate::placement::PlacementCommand;
@@ -163,6 +164,16 @@ pub enum Command {
     },
     /// Replaces a comment. An empty text removes it.
     SetComment(Comment),
+    /// Creates a database with the definitions of a template, and answers its OID. The tables have no rows yet.
+    CreateDatabase {
+        database: Box<Database>,
+        owner: RoleId,
+        template: DatabaseId,
+    },
+    /// Replaces a database's properties, unless they were changed since they had this revision.
+    AlterDatabase(Box<Database>),
+    /// Drops a database with all that it contains.
+    DropDatabase(DatabaseId),
     /// DDL of one transaction: all or none, one catalog version (promise 4).
     Batch(Vec<Command>),
 }

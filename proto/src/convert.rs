@@ -3,6 +3,7 @@
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
+mod database;
 mod catalog;
 mod role;
 mod command;

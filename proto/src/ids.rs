@@ -123,6 +123,35 @@ impl StartMark {
 /// First OID that the catalog assigns. Those below belong to PostgreSQL's own objects.
 pub const FIRST_OID: u32 = 16_384;
 
+/// A database, by its OID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DatabaseId(pub u32);
+
+impl DatabaseId {
+    /// The database `meridian`. It has all objects of the releases that knew no other.
+    pub const MAIN: Self = Self(5);
+    pub const POSTGRES: Self = Self(12);
+    pub const TEMPLATE0: Self = Self(4);
+    pub const TEMPLATE1: Self = Self(1);
+
+    /// Messages of those releases name no database, so 0 stands for [`Self::MAIN`].
+    #[must_use]
+    pub fn of_wire(raw: u32) -> Self {
+        if raw == 0 { Self::MAIN } else { Self(raw) }
+    }
+
+    #[must_use]
+    pub fn wire(self) -> u32 {
+        if self == Self::MAIN { 0 } else { self.0 }
+    }
+}
+
+impl Default for DatabaseId {
+    fn default() -> Self {
+        Self::MAIN
+    }
+}
+
 /// Random id of the cluster, created at `cluster init` and written into every data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub u128);

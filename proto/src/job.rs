@@ -3,15 +3,19 @@
 use arrow::datatypes::IntervalMonthDayNano;
 
 use crate::catalog::{Node, NodeState};
-use crate::ids::{Incarnation, JobId, NodeId, RoleId, TableId};
+use crate::ids::{DatabaseId, Incarnation, JobId, NodeId, RoleId, TableId};
 use crate::time::TimeUs;
 
 /// Id of the first job. TimescaleDB keeps lower ids for jobs of its own.
 pub const FIRST_JOB: u32 = 1000;
+/// The procedure of the backup policy, of which a cluster has at most one.
+pub const BACKUP_POLICY: &str = "_timescaledb_functions.policy_backup";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub id: JobId,
+    /// Assigned by the catalog: that of the command which creates the job.
+    pub database: DatabaseId,
     /// Name of the procedure that each run calls.
     pub procedure: String,
     /// Hypertable that the job maintains. The hypertable's owner is the owner of the job.
@@ -94,6 +98,14 @@ pub struct JobError {
 #[must_use]
 pub fn no_time() -> IntervalMonthDayNano {
     IntervalMonthDayNano { months: 0, days: 0, nanoseconds: 0 }
+}
+
+impl Job {
+    /// The backup policy belongs to the cluster: every database shows it, and none takes it along when it is dropped.
+    #[must_use]
+    pub fn is_backup_policy(&self) -> bool {
+        self.procedure == BACKUP_POLICY
+    }
 }
 
 impl Lease {

@@ -2,12 +2,12 @@
 //! record frame of all logs, and the messages between nodes.
 //!
 //! `ids`, `time`, `calendar`, `types` and `modifier` are basic values. `schema`, `constraint`, `compression`, `object`,
-//! `role`, `catalog` and `job` are objects built from them, and `command` changes these. `start` distinguishes the
-//! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
-//! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
-//! to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of time zones.
-//! `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads escaped bytes.
-//! `numeric` and `packed` hold values as byte strings.
+//! `role`, `database`, `catalog` and `job` are objects built from them, and `command` changes these. `start`
+//! distinguishes the processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies
+//! their keys. `rows` and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer.
+//! `convert` translates to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of
+//! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
+//! escaped bytes. `numeric` and `packed` hold values as byte strings.
 
 pub mod bytea;
 pub mod calendar;
@@ -27,6 +27,7 @@ pub mod object;
 pub mod replicas;
 pub mod placement;
 pub mod role;
+pub mod database;
 pub mod start;
 pub mod table_lock;
 pub mod time_mark;

@@ -3,7 +3,7 @@
 
 use crate::constraint::Constraint;
 use crate::continuous::Continuous;
-use crate::ids::{ColumnId, TableId};
+use crate::ids::{ColumnId, DatabaseId, TableId};
 use crate::schema::Column;
 use crate::types::SqlType;
 
@@ -14,6 +14,8 @@ pub const NEXT_UNCHANGED: i64 = i64::MIN;
 pub struct Object {
     /// OID, assigned by the catalog.
     pub oid: u32,
+    /// Assigned by the catalog: that of the command which creates the object.
+    pub database: DatabaseId,
     /// SQL schema of the object. A schema has its own name here.
     pub namespace: String,
     pub name: String,
@@ -115,6 +117,21 @@ pub struct View {
     pub types: Vec<SqlType>,
     /// Storage of a continuous aggregate; `None` for a plain view.
     pub continuous: Option<Box<Continuous>>,
+    pub materialized: Option<Materialized>,
+}
+
+/// Marks a view as the query of a materialized view. Clients see only the table with the rows, which owns the view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Materialized {
+    pub table: TableId,
+    pub is_populated: bool,
+}
+
+impl Materialized {
+    #[must_use]
+    pub fn object_name(&self) -> String {
+        format!("query of table {}", self.table)
+    }
 }
 
 /// Consecutive values of a sequence: `count` values from `first`, in steps of `increment`.
@@ -126,6 +143,17 @@ pub struct SequenceRange {
 }
 
 impl Object {
+    /// An object before the catalog has given it its OID and its database.
+    #[must_use]
+    pub fn new(namespace: String, name: String, kind: ObjectKind) -> Self {
+        Self { oid: 0, database: DatabaseId::default(), namespace, name, kind }
+    }
+
+    #[must_use]
+    pub fn materialized(&self) -> Option<Materialized> {
+        if let ObjectKind::View(view) = &self.kind { view.materialized } else { None }
+    }
+
     /// The base type of a domain, or the attributes of a composite type.
     #[must_use]
     pub fn parts(&self) -> &[Column] {
@@ -147,6 +175,7 @@ impl Object {
         match &self.kind {
             ObjectKind::Sequence(sequence) => sequence.owner.map(|(table, _)| table),
             ObjectKind::Trigger(trigger) => Some(trigger.table),
+            ObjectKind::View(view) => view.materialized.map(|of| of.table),
             _ => None,
         }
     }

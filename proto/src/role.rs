@@ -1,6 +1,6 @@
-//! Roles, and what each of them may do with relations, schemas and the database.
+//! Roles, and what each of them may do with relations, schemas and databases.
 
-use crate::ids::RoleId;
+use crate::ids::{DatabaseId, RoleId};
 use crate::time::TimeUs;
 
 /// The role that a cluster begins with, by PostgreSQL's OID for it. It is a superuser and owns everything that has no
@@ -9,18 +9,22 @@ pub const BOOTSTRAP: RoleId = RoleId(10);
 pub const BOOTSTRAP_NAME: &str = "meridian";
 /// Everybody, as the receiver of a grant.
 pub const EVERYBODY: RoleId = RoleId(0);
-/// OID of the only database.
-pub const DATABASE_OID: u32 = 5;
-/// OID of the schema `public`.
+
+/// OID of the schema `public`, the same in every database.
 pub const PUBLIC_SCHEMA_OID: u32 = 2200;
+/// Marks the key of a schema `public`. The catalog gives out no OID with this bit.
+const PUBLIC_SCHEMA_BIT: u32 = 1 << 31;
 
 /// PostgreSQL's roles that only serve as groups, with their OIDs.
-pub const PREDEFINED: [(RoleId, &str); 4] = [
+pub const PREDEFINED: [(RoleId, &str); 5] = [
+    (DATABASE_OWNER, "pg_database_owner"),
     (READ_ALL_DATA, "pg_read_all_data"),
     (WRITE_ALL_DATA, "pg_write_all_data"),
     (MONITOR, "pg_monitor"),
     (SIGNAL_BACKEND, "pg_signal_backend"),
 ];
+/// Its only member is the owner of the current database.
+pub const DATABASE_OWNER: RoleId = RoleId(6171);
 pub const READ_ALL_DATA: RoleId = RoleId(6181);
 pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
 pub const MONITOR: RoleId = RoleId(3373);
@@ -61,6 +65,7 @@ pub struct Membership {
 /// ALTER DEFAULT PRIVILEGES.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DefaultGrant {
+    pub database: DatabaseId,
     /// `None`: in every schema.
     pub namespace: Option<String>,
     pub class: ObjectClass,
@@ -102,7 +107,7 @@ pub struct Grant {
 pub enum ObjectName {
     Relation { namespace: String, name: String },
     Schema(String),
-    Database,
+    Database(DatabaseId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +155,8 @@ impl Privileges {
     pub const CREATE: Self = Self(1 << 9);
     pub const TEMPORARY: Self = Self(1 << 10);
     pub const CONNECT: Self = Self(1 << 11);
+    /// The privileges that everybody has on a new database.
+    pub const OF_NEW_DATABASE: Self = Self::CONNECT.with(Self::TEMPORARY);
 
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
@@ -232,17 +239,40 @@ impl Role {
     }
 }
 
+impl DatabaseId {
+    /// The key under which the catalog stores owner, grants and comment of the database's schema `public`.
+    #[must_use]
+    pub fn public_schema(self) -> u32 {
+        if self == Self::MAIN { PUBLIC_SCHEMA_OID } else { PUBLIC_SCHEMA_BIT | self.0 }
+    }
+
+    /// The key of an object that a session of this database knows by `oid`.
+    #[must_use]
+    pub fn key_of(self, oid: u32) -> u32 {
+        if oid == PUBLIC_SCHEMA_OID { self.public_schema() } else { oid }
+    }
+}
+
 impl Access {
+    /// Owner and grants of a new database.
+    #[must_use]
+    pub fn of_database(database: DatabaseId, owner: RoleId) -> Self {
+        let grant = Grant { grantee: EVERYBODY, privileges: Privileges::OF_NEW_DATABASE, grantable: Privileges::NONE };
+        Self { object: database.0, owner, grants: vec![grant] }
+    }
+
     /// Owner and grants of an object that nobody changed.
     #[must_use]
     pub fn initial(object: u32) -> Self {
         let everybody = match object {
-            PUBLIC_SCHEMA_OID => Privileges::USAGE,
-            DATABASE_OID => Privileges::CONNECT.with(Privileges::TEMPORARY),
+            PUBLIC_SCHEMA_OID | PUBLIC_SCHEMA_BIT.. => Privileges::USAGE,
+            _ if [DatabaseId::MAIN, DatabaseId::POSTGRES].contains(&DatabaseId(object)) => Privileges::OF_NEW_DATABASE,
+            _ if [DatabaseId::TEMPLATE0, DatabaseId::TEMPLATE1].contains(&DatabaseId(object)) => Privileges::CONNECT,
             _ => Privileges::NONE,
         };
         let grant = Grant { grantee: EVERYBODY, privileges: everybody, grantable: Privileges::NONE };
-        Self { object, owner: BOOTSTRAP, grants: if everybody.is_empty() { vec![] } else { vec![grant] } }
+        let owner = if object >= PUBLIC_SCHEMA_BIT { DATABASE_OWNER } else { BOOTSTRAP };
+        Self { object, owner, grants: if everybody.is_empty() { vec![] } else { vec![grant] } }
     }
 
     pub fn change(&mut self, change: AccessChange) {

@@ -4,7 +4,7 @@
 //! COMMIT it holds the transaction's DDL like a stage, until the decision holder has decided.
 
 use crate::command::Command;
-use crate::ids::{ChunkId, Incarnation, NodeId, TableId, TransactionId, Ts};
+use crate::ids::{ChunkId, DatabaseId, Incarnation, NodeId, TableId, TransactionId, Ts};
 use crate::schema::TableSchema;
 use crate::table_lock::TableLock;
 use crate::transfer::{Transfer, TransferStep};
@@ -15,6 +15,8 @@ const PRIVATE_PREFIX: &str = "pg_temp_";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workspace {
     pub oid: u32,
+    /// The database whose objects the prepared DDL names.
+    pub database: DatabaseId,
     /// Access node of the owner. Other nodes end the workspace once this incarnation is gone.
     pub node: NodeId,
     pub incarnation: Incarnation,

@@ -18,6 +18,7 @@ def connect(
     *,
     user="meridian",
     password="",
+    database="meridian",
     root_certificates=None,
     certificate=None,
     key=None,
@@ -29,7 +30,7 @@ def connect(
     `urls` names access nodes, separated by commas; https selects TLS. Certificates and key are PEM bytes. `deadline`
     limits each call and `retry_for` its retries, both in seconds.
     """
-    endpoints = Endpoints(urls, user, password, (root_certificates, key, certificate), deadline, retry_for=0)
+    endpoints = Endpoints(urls, user, password, database, (root_certificates, key, certificate), deadline, retry_for=0)
     try:
         endpoints.call("Describe", v1.DescribeRequest(), v1.DescribeResponse)
     except Error:

@@ -56,10 +56,11 @@ def error_of_call(call):
 
 
 class Endpoints:
-    def __init__(self, urls, user, password, tls, deadline, retry_for):
+    def __init__(self, urls, user, password, database, tls, deadline, retry_for):
         self._channels = [_channel(url.strip(), tls) for url in urls.split(",")]
         self._current = 0
         self._metadata = [("authorization", "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode())]
+        self._metadata.append(("database-bin", database.encode()))
         self._deadline = deadline
         self.retry_for = retry_for
 

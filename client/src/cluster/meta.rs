@@ -14,7 +14,7 @@ use meridian_proto::replicas::Proposal;
 use meridian_proto::time_mark::{NoMark, TimeMark};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TimeUs, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Refusal, TimeUs, Ts, wire};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -34,7 +34,11 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// Asks the meta group. Cheap to clone; all clones share the known leader.
 #[derive(Clone)]
-pub struct MetaClient(Arc<Inner>);
+pub struct MetaClient {
+    inner: Arc<Inner>,
+    /// The database whose objects the proposed commands name.
+    database: DatabaseId,
+}
 
 struct Inner {
     channels: Channels,
@@ -74,13 +78,24 @@ impl MetaClient {
         // from its start to its end.
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_nanos() as u64);
         let producer = (nanos ^ (u64::from(std::process::id()) << 40)).max(1);
-        Self(Arc::new(Inner {
+        let inner = Arc::new(Inner {
             channels,
             members: Mutex::new(Members { addresses, leader: None, next: 0 }),
             confirmed: watch::Sender::default(),
             timestamps: Mutex::default(),
             proposals: Mutex::new((producer, 0)),
-        }))
+        });
+        Self { inner, database: DatabaseId::MAIN }
+    }
+
+    #[must_use]
+    pub fn of_database(&self, database: DatabaseId) -> Self {
+        Self { inner: Arc::clone(&self.inner), database }
+    }
+
+    #[must_use]
+    pub fn database(&self) -> DatabaseId {
+        self.database
     }
 
     /// Addresses of the known access nodes.
@@ -113,7 +128,8 @@ impl MetaClient {
     /// `OutcomeUnknown` (R25).
     pub async fn propose(&self, command: Command, deadline: Instant) -> Result<(Reply, CatalogVersion), Refusal> {
         let (producer, sequence) = self.next_proposal();
-        let request = wire::ProposeRequest { command: Some(command.into()), producer, sequence };
+        let request =
+            wire::ProposeRequest { command: Some(command.into()), producer, sequence, database: self.database.wire() };
         let (outcome, version) = self
             .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
                 let request = request.clone();
@@ -177,7 +193,7 @@ impl MetaClient {
     pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Refusal> {
         let (sender, receiver) = oneshot::channel();
         {
-            let mut queue = self.0.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.inner.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
             queue.waiting.push(sender);
             if !queue.in_flight {
                 queue.in_flight = true;
@@ -194,7 +210,7 @@ impl MetaClient {
     async fn serve_timestamps(self) {
         loop {
             let waiting = {
-                let mut queue = self.0.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut queue = self.inner.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
                 // R1: a call serves the callers that waited when it was sent. Later callers wait for the next call.
                 let waiting: Vec<_> = queue.waiting.drain(..).filter(|sender| !sender.is_closed()).collect();
                 if waiting.is_empty() {
@@ -228,7 +244,7 @@ impl MetaClient {
     /// A timestamp from the leader, if the leader is known and runs in this process.
     async fn timestamp_here(&self, deadline: Instant) -> Option<(Ts, CatalogVersion)> {
         let leader = self.members().leader.clone()?;
-        let member = self.0.channels.member(&leader)?;
+        let member = self.inner.channels.member(&leader)?;
         tokio::select! {
             biased;
             stamp = tokio::time::timeout_at(deadline, member.timestamp()) => stamp.ok().flatten(),
@@ -364,7 +380,7 @@ impl MetaClient {
     /// A client of the member at `address`.
     #[must_use]
     pub fn client(&self, address: &str) -> WireClient<Channel> {
-        WireClient::new(self.0.channels.channel(address))
+        WireClient::new(self.inner.channels.channel(address))
             .max_decoding_message_size(CATALOG_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -420,14 +436,14 @@ impl MetaClient {
     /// Waits until any call from now on finds a leader that is not at `address`. That may be the last leader that
     /// answered a call: a node that makes few calls misses whole terms of leadership.
     pub(super) async fn wait_for_other_leader(&self, address: &str) {
-        self.0.confirmed.send_replace(address.to_owned());
+        self.inner.confirmed.send_replace(address.to_owned());
         // The sender lives as long as `self`.
-        let _ = self.0.confirmed.subscribe().wait_for(|leader| leader != address).await;
+        let _ = self.inner.confirmed.subscribe().wait_for(|leader| leader != address).await;
     }
 
     fn confirm(&self, leader: String) {
         self.members().leader = Some(leader.clone());
-        self.0.confirmed.send_if_modified(|known| std::mem::replace(known, leader) != *known);
+        self.inner.confirmed.send_if_modified(|known| std::mem::replace(known, leader) != *known);
     }
 
     /// Repeats a call until the leader answers it. `sent` of the error tells whether any attempt may have been applied.
@@ -499,11 +515,11 @@ impl MetaClient {
     }
 
     fn members(&self) -> std::sync::MutexGuard<'_, Members> {
-        self.0.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn next_proposal(&self) -> (u64, u64) {
-        let mut proposals = self.0.proposals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proposals = self.inner.proposals.lock().unwrap_or_else(PoisonError::into_inner);
         proposals.1 += 1;
         *proposals
     }

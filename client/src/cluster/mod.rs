@@ -28,7 +28,7 @@ pub mod watch;
 
 use std::sync::Arc;
 
-use meridian_proto::Refusal;
+use meridian_proto::{DatabaseId, Refusal};
 use tokio::time::Instant;
 
 pub use channel::{Channels, LocalListener};
@@ -57,6 +57,12 @@ impl Cluster {
         let meta = MetaClient::new(channels.clone(), addresses);
         let catalog = CatalogWatch::start(meta.clone());
         Self { channels, meta, catalog }
+    }
+
+    /// The cluster as the sessions of one database see and change it.
+    #[must_use]
+    pub fn of_database(&self, id: DatabaseId) -> Self {
+        Self { channels: self.channels.clone(), meta: self.meta.of_database(id), catalog: self.catalog.of_database(id) }
     }
 
     /// A view with every change that was acknowledged before this call.

@@ -146,6 +146,8 @@ mod tests {
             modifier: None,
         };
         Table {
+            database: meridian_proto::DatabaseId::MAIN,
+            skips_foreign_keys: false,
             id: TableId(20_000),
             namespace: "public".to_owned(),
             name: "t".to_owned(),

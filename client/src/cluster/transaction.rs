@@ -20,8 +20,8 @@ use meridian_proto::catalog::{Cell, Chunk, Table};
 use meridian_proto::command::Command;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
-    CatalogVersion, ChunkId, CommandId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, TransactionId, Ts,
-    WIRE_VERSION, wire,
+    CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence,
+    TransactionId, Ts, WIRE_VERSION, wire,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -57,7 +57,11 @@ const PIECES_MAX: usize = 128;
 
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
-pub struct Transactions(Arc<Inner>);
+pub struct Transactions {
+    inner: Arc<Inner>,
+    /// The database of snapshots and workspaces; `None` for the whole cluster.
+    scope: Option<DatabaseId>,
+}
 
 struct Inner {
     cluster: Cluster,
@@ -120,15 +124,20 @@ impl Transactions {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
         }
-        Self(inner)
+        Self { inner, scope: None }
+    }
+
+    #[must_use]
+    pub fn of_database(&self, id: DatabaseId) -> Self {
+        Self { inner: Arc::clone(&self.inner), scope: Some(id) }
     }
 
     #[must_use]
     pub fn begin(&self) -> Transaction {
-        let sequence = self.0.open.begin(Instant::now());
+        let sequence = self.inner.open.begin(Instant::now());
         Transaction {
-            inner: Arc::clone(&self.0),
-            id: TransactionId { producer: self.0.producer, sequence: Sequence(sequence) },
+            inner: Arc::clone(&self.inner),
+            id: TransactionId { producer: self.inner.producer, sequence: Sequence(sequence) },
             core: Coordinator::default(),
             pieces: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),

@@ -1,7 +1,11 @@
 //! The catalog at one version, immutable. A newer view shares all unchanged parts with it.
+//!
+//! A view is of the whole cluster, or of one database. That of a database has no table, chunk, object, job or comment
+//! of another one, so a session needs no check to stay within its own.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
@@ -9,20 +13,26 @@ use meridian_proto::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup,
     Setting, Table,
 };
+use meridian_proto::database::{Database, Databases, no_database, stored_or_initial};
 use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object};
-use meridian_proto::role::{Access, BOOTSTRAP, Role};
+use meridian_proto::role::{Access, BOOTSTRAP, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, RoleId, ShardId, StartMark, TableId, era,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, StartMark,
+    TableId, era,
 };
 
 #[derive(Clone, Debug, Default)]
 pub struct CatalogView {
     version: CatalogVersion,
+    /// `None` for the whole cluster.
+    scope: Option<DatabaseId>,
+    narrowed: Narrowed,
+    databases: Arc<Databases>,
     tables: Arc<BTreeMap<TableId, Arc<Table>>>,
-    names: Arc<HashMap<(String, String), TableId>>,
+    names: Arc<HashMap<(DatabaseId, String, String), TableId>>,
     groups: Arc<BTreeMap<GroupId, Arc<PlacementGroup>>>,
     /// By table, slot and start, so that a table's chunks are one range. A change of these persistent maps copies
     /// one path of their trees.
@@ -43,6 +53,16 @@ pub struct CatalogView {
     comments: Arc<BTreeMap<(u32, ColumnId), Arc<Comment>>>,
 }
 
+/// The views of single databases that were made of a view. A clone has none, since it is about to be changed.
+#[derive(Debug, Default)]
+struct Narrowed(Mutex<BTreeMap<DatabaseId, Arc<CatalogView>>>);
+
+impl Clone for Narrowed {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
 /// A delta that does not start at the view's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a change from catalog version {from} does not apply to version {have}")]
@@ -57,24 +77,68 @@ impl CatalogView {
         self.version
     }
 
+    /// The same version as one database sees it.
+    #[must_use]
+    pub fn of_database(&self, id: DatabaseId) -> Arc<Self> {
+        let mut known = self.narrowed.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(known.entry(id).or_insert_with(|| Arc::new(Self { scope: Some(id), ..self.clone() })))
+    }
+
+    /// The same version with the contents of all databases.
+    #[must_use]
+    pub fn whole(&self) -> Self {
+        Self { scope: None, ..self.clone() }
+    }
+
+    /// The database in which names are looked up.
+    #[must_use]
+    pub fn current_database(&self) -> DatabaseId {
+        self.scope.unwrap_or_default()
+    }
+
+    fn shows(&self, database: DatabaseId) -> bool {
+        self.scope.is_none_or(|scope| scope == database)
+    }
+
+    fn shows_table(&self, id: TableId) -> bool {
+        self.scope.is_none() || self.table(id).is_some()
+    }
+
+    /// A database, even one that is still being copied from its template.
+    #[must_use]
+    pub fn database(&self, id: DatabaseId) -> Option<&Arc<Database>> {
+        stored_or_initial(&self.databases).get(&id)
+    }
+
+    /// All finished databases, by id.
+    pub fn databases(&self) -> impl Iterator<Item = &Arc<Database>> {
+        stored_or_initial(&self.databases).values().filter(|database| database.builder.is_none())
+    }
+
+    /// # Errors
+    /// 3D000 if there is none.
+    pub fn database_by_name(&self, name: &str) -> Result<&Arc<Database>, Refusal> {
+        self.databases().find(|database| database.name == name).ok_or_else(|| no_database(name))
+    }
+
     #[must_use]
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
-        self.tables.get(&id)
+        self.tables.get(&id).filter(|table| self.shows(table.database))
     }
 
     #[must_use]
     pub fn table_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Table>> {
-        self.tables.get(self.names.get(&(namespace.to_owned(), name.to_owned()))?)
+        self.tables.get(self.names.get(&(self.current_database(), namespace.to_owned(), name.to_owned()))?)
     }
 
     /// All tables, by id.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables.values()
+        self.tables.values().filter(|table| self.shows(table.database))
     }
 
     #[must_use]
     pub fn chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
-        self.chunks_by_id.get(&id)
+        self.chunks_by_id.get(&id).filter(|chunk| self.shows_table(chunk.table))
     }
 
     /// Chunks that are new or differ from those of `older`, dropped ones included. Shared subtrees are skipped.
@@ -104,17 +168,18 @@ impl CatalogView {
 
     #[must_use]
     pub fn chunk_at(&self, cell: Cell) -> Option<&Arc<Chunk>> {
-        self.chunks.get(&cell)
+        self.chunks.get(&cell).filter(|_| self.shows_table(cell.table))
     }
 
     /// A table's chunks by slot and start.
     pub fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Arc<Chunk>> {
         let first = Cell { table, slot: 0.into(), start: meridian_proto::TimeUs::NEG_INFINITY };
-        self.chunks.range(first..).take_while(move |(cell, _)| cell.table == table).map(|(_, chunk)| chunk)
+        let is_shown = self.shows_table(table);
+        self.chunks.range(first..).take_while(move |(cell, _)| is_shown && cell.table == table).map(|(_, chunk)| chunk)
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
-        self.chunks.values()
+        self.chunks.values().filter(|chunk| self.shows_table(chunk.table))
     }
 
     #[must_use]
@@ -153,7 +218,7 @@ impl CatalogView {
 
     /// All objects, by oid.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.objects.values()
+        self.objects.values().filter(|object| self.shows(object.database))
     }
 
     /// All roles but PostgreSQL's predefined ones, by id.
@@ -170,21 +235,39 @@ impl CatalogView {
     /// Owner and grants of an object.
     #[must_use]
     pub fn access(&self, object: u32) -> Arc<Access> {
+        let object = self.current_database().key_of(object);
         self.access.get(&object).cloned().unwrap_or_else(|| Arc::new(Access::initial(object)))
     }
 
     /// All jobs, by id.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
-        self.jobs.values()
+        self.jobs.values().filter(|job| self.shows_job(job))
     }
 
     #[must_use]
     pub fn job(&self, id: JobId) -> Option<&Arc<Job>> {
-        self.jobs.get(&id)
+        self.jobs.get(&id).filter(|job| self.shows_job(job))
     }
 
-    pub fn comments(&self) -> impl Iterator<Item = &Arc<Comment>> {
-        self.comments.values()
+    fn shows_job(&self, job: &Job) -> bool {
+        self.shows(job.database) || job.is_backup_policy()
+    }
+
+    /// Comments by object and column. Those on databases belong to the cluster.
+    pub fn comments(&self) -> impl Iterator<Item = ((u32, ColumnId), &str)> {
+        let constraints = OnceCell::<HashSet<u32>>::new();
+        let of_constraints = || self.tables().flat_map(|table| &table.constraints).map(|of| of.oid).collect();
+        let known_as = move |key: u32| {
+            let Some(scope) = self.scope else { return Some(key) };
+            let is_own = match (self.tables.get(&TableId(key)), self.objects.get(&key)) {
+                _ if key == scope.public_schema() => return Some(PUBLIC_SCHEMA_OID),
+                (Some(table), _) => table.database == scope,
+                (_, Some(object)) => object.database == scope,
+                _ => self.database(DatabaseId(key)).is_some() || constraints.get_or_init(of_constraints).contains(&key),
+            };
+            is_own.then_some(key)
+        };
+        self.comments.values().filter_map(move |of| Some(((known_as(of.object)?, of.column), of.text.as_str())))
     }
 
     pub fn workspaces(&self) -> impl Iterator<Item = &Arc<Workspace>> {
@@ -243,7 +326,7 @@ impl CatalogView {
         if !whole && delta.from != self.version {
             return Err(DeltaGap { from: delta.from, have: self.version });
         }
-        let mut next = if whole { Self::default() } else { self.clone() };
+        let mut next = if whole { Self { scope: self.scope, ..Self::default() } } else { self.clone() };
         next.version = delta.to;
         for key in &delta.removed {
             next.remove(key);
@@ -263,6 +346,9 @@ impl CatalogView {
         // All fields are named, so that a new kind of object cannot be left out unawares.
         let Self {
             version,
+            scope: _,
+            narrowed: _,
+            databases,
             tables,
             names: _,
             groups,
@@ -288,6 +374,8 @@ impl CatalogView {
         compare(to, &older.roles, roles, |id| Key::Role(*id), |_, of| Is::Role(Role::clone(of)));
         compare(to, &older.access, access, |oid| Key::Access(*oid), |_, of| Is::Access(Access::clone(of)));
         compare(to, &older.jobs, jobs, |id| Key::Job(*id), |_, of| Is::Job(Job::clone(of)));
+        let database = |_: &DatabaseId, of: &Arc<Database>| Is::Database(Database::clone(of));
+        compare(to, &older.databases, databases, |id| Key::Database(*id), database);
         let setting = |name: &String, value: &String| Is::Setting(Setting { name: name.clone(), value: value.clone() });
         compare(to, &older.settings, settings, |name| Key::Setting(name.clone()), setting);
         let workspace = |_: &u32, of: &Arc<Workspace>| Is::Workspace(Workspace::clone(of));
@@ -310,7 +398,7 @@ impl CatalogView {
         match key {
             CatalogObjectKey::Table(id) => {
                 if let Some(table) = Arc::make_mut(&mut self.tables).remove(id) {
-                    let name = (table.namespace.clone(), table.name.clone());
+                    let name = (table.database, table.namespace.clone(), table.name.clone());
                     // The same delta may have given the name to another table.
                     if self.names.get(&name) == Some(id) {
                         Arc::make_mut(&mut self.names).remove(&name);
@@ -350,6 +438,9 @@ impl CatalogView {
             CatalogObjectKey::Comment(object, column) => {
                 Arc::make_mut(&mut self.comments).remove(&(*object, *column));
             }
+            CatalogObjectKey::Database(id) => {
+                Arc::make_mut(&mut self.databases).remove(id);
+            }
             CatalogObjectKey::Job(id) => {
                 Arc::make_mut(&mut self.jobs).remove(id);
             }
@@ -359,7 +450,8 @@ impl CatalogView {
     fn insert(&mut self, catalog_object: &CatalogObject) {
         match catalog_object {
             CatalogObject::Table(table) => {
-                Arc::make_mut(&mut self.names).insert((table.namespace.clone(), table.name.clone()), table.id);
+                Arc::make_mut(&mut self.names)
+                    .insert((table.database, table.namespace.clone(), table.name.clone()), table.id);
                 Arc::make_mut(&mut self.tables).insert(table.id, Arc::new(table.clone()));
             }
             CatalogObject::Group(group) => {
@@ -394,6 +486,9 @@ impl CatalogView {
             }
             CatalogObject::Comment(comment) => {
                 Arc::make_mut(&mut self.comments).insert((comment.object, comment.column), Arc::new(comment.clone()));
+            }
+            CatalogObject::Database(database) => {
+                Arc::make_mut(&mut self.databases).insert(database.id, Arc::new(database.clone()));
             }
             CatalogObject::Job(job) => {
                 Arc::make_mut(&mut self.jobs).insert(job.id, Arc::new(job.clone()));

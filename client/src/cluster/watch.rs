@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, NodeRole};
-use meridian_proto::{CatalogVersion, Refusal, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, Refusal, wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -16,7 +16,11 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The newest view. Cheap to clone. The task behind it ends with the last clone.
 #[derive(Clone)]
-pub struct CatalogWatch(watch::Receiver<Arc<CatalogView>>);
+pub struct CatalogWatch {
+    views: watch::Receiver<Arc<CatalogView>>,
+    /// `None` for the whole cluster.
+    scope: Option<DatabaseId>,
+}
 
 impl CatalogWatch {
     /// Starts to follow the catalog. Must be called within a tokio runtime.
@@ -24,23 +28,34 @@ impl CatalogWatch {
     pub fn start(meta: MetaClient) -> Self {
         let (sender, receiver) = watch::channel(Arc::new(CatalogView::default()));
         tokio::spawn(follow(meta, sender));
-        Self(receiver)
+        Self::relayed(receiver)
     }
 
     /// Views that the caller passes on from another watch.
     #[must_use]
     pub fn relayed(views: watch::Receiver<Arc<CatalogView>>) -> Self {
-        Self(views)
+        Self { views, scope: None }
+    }
+
+    /// A watch whose views have only the contents of one database.
+    #[must_use]
+    pub fn of_database(&self, id: DatabaseId) -> Self {
+        Self { views: self.views.clone(), scope: Some(id) }
+    }
+
+    fn narrowed(&self, view: &Arc<CatalogView>) -> Arc<CatalogView> {
+        self.scope.map_or_else(|| Arc::clone(view), |id| view.of_database(id))
     }
 
     #[must_use]
     pub fn current(&self) -> Arc<CatalogView> {
-        Arc::clone(&self.0.borrow())
+        self.narrowed(&self.views.borrow())
     }
 
+    /// The views of the whole cluster.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<CatalogView>> {
-        self.0.clone()
+        self.views.clone()
     }
 
     /// A view at least as new as `version` (R2).
@@ -48,10 +63,10 @@ impl CatalogWatch {
     /// # Errors
     /// `Unavailable` when it does not come before `deadline`.
     pub async fn wait_for(&self, version: CatalogVersion, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
-        let mut receiver = self.0.clone();
+        let mut receiver = self.views.clone();
         let newer = receiver.wait_for(|view| view.version() >= version);
         match tokio::time::timeout_at(deadline, newer).await {
-            Ok(Ok(view)) => Ok(Arc::clone(&view)),
+            Ok(Ok(view)) => Ok(self.narrowed(&view)),
             Ok(Err(_)) => Err(Refusal::Unavailable("the catalog is no longer followed".to_owned())),
             Err(_) => Err(Refusal::Unavailable(format!(
                 "catalog version {version} has not arrived, have {}",

@@ -4,6 +4,7 @@
 
 pub(crate) mod byte_parts;
 pub(crate) mod bytes;
+mod digests;
 mod escapes;
 mod hashes;
 pub(crate) mod expressions;
@@ -24,6 +25,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         byte_parts::functions(),
         bytes::functions(),
+        digests::functions(),
         escapes::functions(),
         hashes::functions(),
         patterns::functions(),

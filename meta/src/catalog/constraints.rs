@@ -13,7 +13,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
 
 use super::tables::check_columns;
-use super::{Catalog, Outcome};
+use super::{Catalog, Outcome, name_of};
 
 impl Catalog {
     /// Checks the constraints of a new or changed table, and gives new constraints their oids.
@@ -138,6 +138,7 @@ impl Catalog {
         table.last_column = greatest.max(was.last_column);
         table.schema.version = SchemaVersion(from.0 + 1);
         // This command does not change the table's placement.
+        table.database = was.database;
         table.group = was.group;
         table.replication_factor = was.replication_factor;
         table.created = was.created;
@@ -158,7 +159,7 @@ impl Catalog {
                 return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
             }
         }
-        self.names.remove(&(was.namespace.clone(), was.name.clone()));
+        self.names.remove(&name_of(&was));
         self.put_table(table);
         Ok(Reply::Done)
     }

@@ -62,12 +62,12 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::{ProducerId, Sequence, Ts};
+    use meridian_proto::Ts;
 
     use super::*;
 
     fn apply(catalog: &mut Catalog, index: u64, leader: u64, command: Command) {
-        let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+        let proposal = Proposal::once(command);
         catalog.apply_entry(index, proposal, StartMark(leader)).outcome.unwrap();
     }
 

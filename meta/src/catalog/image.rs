@@ -220,6 +220,7 @@ impl Catalog {
             CatalogObject::Workspace(workspace) => self.put_workspace(workspace),
             CatalogObject::Comment(comment) => self.put_comment(comment),
             CatalogObject::Job(job) => self.put_job(job),
+            CatalogObject::Database(database) => self.put_database(database),
         }
     }
 }

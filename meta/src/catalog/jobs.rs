@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::{AlterJob, Command, JobFailure, Reply};
+use meridian_proto::database::restoring_setting;
 use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
@@ -21,11 +22,6 @@ const SKEW_US_MAX: i64 = 10_000_000;
 /// TimescaleDB's text for a run whose process ended.
 const CRASH: &str = "job crash detected, see server logs";
 
-/// The setting between `timescaledb_pre_restore()` and `timescaledb_post_restore()`.
-const RESTORING: &str = "timescaledb.restoring";
-/// The procedure of the backup policy, of which a cluster has at most one.
-const BACKUP_POLICY: &str = "_timescaledb_functions.policy_backup";
-
 impl Catalog {
     /// The id is given out before the job is created, so that a transaction knows it before its commit.
     pub(super) fn allocate_job(&mut self) -> Outcome {
@@ -41,13 +37,14 @@ impl Catalog {
             Some(action) if !self.has_role(action.owner) => {
                 return Err(Refusal::Conflict(format!("the owner of job {} was dropped", job.id)));
             }
-            Some(_) if job.procedure == BACKUP_POLICY && self.jobs.values().any(|of| of.procedure == BACKUP_POLICY) => {
+            Some(_) if job.is_backup_policy() && self.jobs.values().any(|of| of.is_backup_policy()) => {
                 return Err(Refusal::catalog(DUPLICATE_OBJECT, "backup policy already exists"));
             }
             Some(_) => {}
             None => self.check_policy(&job)?,
         }
-        self.put_job(job);
+        self.check_scope()?;
+        self.put_job(Job { database: self.scope, ..job });
         Ok(Reply::Done)
     }
 
@@ -102,7 +99,8 @@ impl Catalog {
     /// A run whose process has ended leaves no next start, so its job is due at once.
     fn is_due(&self, job: &Job, now: TimeUs) -> bool {
         job.is_scheduled
-            && self.setting(RESTORING).is_none()
+            && (job.is_backup_policy() || self.database(job.database).is_some_and(|database| database.runs_jobs()))
+            && self.setting(&restoring_setting(job.database)).is_none()
             && self.runner_of(job).is_none()
             && job.history.next_start.is_none_or(|start| start <= now || has_paused_enough(job, start, now))
     }
@@ -183,7 +181,7 @@ impl Catalog {
         jobs.into_iter().for_each(|id| self.remove_job(id));
     }
 
-    fn remove_job(&mut self, id: JobId) {
+    pub(super) fn remove_job(&mut self, id: JobId) {
         self.jobs.remove(&id);
         self.changed.insert(CatalogObjectKey::Job(id));
     }
@@ -234,6 +232,7 @@ mod tests {
         Job {
             id: JOB,
             procedure,
+            database: meridian_proto::DatabaseId::MAIN,
             table,
             config,
             schedule,

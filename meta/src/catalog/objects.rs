@@ -14,12 +14,14 @@ use meridian_proto::sqlstate::{
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED, UNDEFINED_TABLE,
 };
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{ColumnId, FIRST_OID, Refusal, TableId};
+use meridian_proto::{ColumnId, DatabaseId, FIRST_OID, Refusal, TableId};
 
 use super::{Catalog, Outcome};
 
 impl Catalog {
     pub(super) fn create_object(&mut self, mut object: Object, replaces: bool, if_not_exists: bool) -> Outcome {
+        self.check_scope()?;
+        object.database = self.scope;
         if matches!(object.kind, ObjectKind::Schema) {
             if self.has_schema(&object.name) {
                 let message = format!("schema \"{}\" already exists", object.name);
@@ -92,6 +94,7 @@ impl Catalog {
         if let Some((now, was)) = object.continuous_mut().zip(was.continuous()) {
             now.progress = was.progress.clone();
         }
+        object.database = was.database;
         let is_same = was.namespace == object.namespace && was.name == object.name;
         let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
             || self.table_id(&object.namespace, &object.name).is_some();
@@ -123,7 +126,7 @@ impl Catalog {
         let ObjectKind::Sequence(was) = &old.kind else { return };
         let successor = self.objects.iter().find_map(|(oid, new)| {
             let ObjectKind::Sequence(now) = &new.kind else { return None };
-            let has_name = (&new.namespace, &new.name) == (&old.namespace, &old.name);
+            let has_name = (new.database, &new.namespace, &new.name) == (old.database, &old.namespace, &old.name);
             (has_name || was.owner.is_some() && now.owner == was.owner).then(|| (*oid, now.clone()))
         });
         let Some((oid, now)) = successor else { return };
@@ -138,9 +141,9 @@ impl Catalog {
             return Err(Refusal::Conflict("it was dropped by somebody else".to_owned()));
         };
         if matches!(object.kind, ObjectKind::Schema) {
-            let name = &object.name;
-            let is_used = self.tables.values().any(|table| table.namespace == *name)
-                || self.objects.values().any(|other| other.oid != oid && other.namespace == *name);
+            let (name, place) = (&object.name, (object.database, &object.name));
+            let is_used = self.tables.values().any(|table| (table.database, &table.namespace) == place)
+                || self.objects.values().any(|other| other.oid != oid && (other.database, &other.namespace) == place);
             if is_used {
                 let message = format!("cannot drop schema {name} because other objects depend on it");
                 let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
@@ -207,16 +210,25 @@ impl Catalog {
     }
 
     pub(super) fn has_schema(&self, name: &str) -> bool {
-        let is_it = |object: &Arc<Object>| object.name == name && matches!(object.kind, ObjectKind::Schema);
         let is_private = workspace_of(name).is_some_and(|oid| self.workspaces.contains_key(&oid));
-        [super::tables::PUBLIC, INTERNAL].contains(&name) || is_private || self.objects.values().any(is_it)
+        let is_there = [super::tables::PUBLIC, INTERNAL].contains(&name) || is_private || self.schema(name).is_some();
+        is_there && self.database(self.scope).is_some()
+    }
+
+    /// A schema that a user has created.
+    pub(super) fn schema(&self, name: &str) -> Option<&Arc<Object>> {
+        self.objects_in(self.scope).find(|object| object.name == name && matches!(object.kind, ObjectKind::Schema))
+    }
+
+    pub(super) fn objects_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Object>> {
+        self.objects.values().filter(move |object| object.database == database)
     }
 
     pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
         let is_it = |object: &&Arc<Object>| {
             object.namespace == namespace && object.name == name && !matches!(object.kind, ObjectKind::Schema)
         };
-        self.objects.values().find(is_it)
+        self.objects_in(self.scope).find(is_it)
     }
 
     pub(super) fn put_comment(&mut self, comment: Comment) {
@@ -231,15 +243,21 @@ impl Catalog {
 
     /// Removes the comments of objects and columns that the last command dropped.
     pub(super) fn drop_stray_comments(&mut self) {
-        let is_definition =
-            |key: &CatalogObjectKey| matches!(key, CatalogObjectKey::Table(_) | CatalogObjectKey::Object(_));
+        let is_definition = |key: &CatalogObjectKey| {
+            matches!(key, CatalogObjectKey::Table(_) | CatalogObjectKey::Object(_) | CatalogObjectKey::Database(_))
+        };
         if self.comments.is_empty() || !self.changed.iter().any(is_definition) {
             return;
         }
         let constraints: BTreeSet<u32> = self.tables.values().flat_map(|of| &of.constraints).map(|of| of.oid).collect();
         let is_there = |(oid, column): &(u32, ColumnId)| match self.tables.get(&TableId(*oid)) {
             Some(table) => column.0 == 0 || table.schema.column(*column).is_some(),
-            None => *oid < FIRST_OID || self.objects.contains_key(oid) || constraints.contains(oid),
+            None => {
+                *oid < FIRST_OID
+                    || self.objects.contains_key(oid)
+                    || constraints.contains(oid)
+                    || self.databases().any(|of| [of.id.0, of.id.public_schema()].contains(oid))
+            }
         };
         let stray: Vec<_> = self.comments.keys().copied().filter(|key| !is_there(key)).collect();
         for (object, column) in stray {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::{CatalogVersion, ProducerId, Refusal, Sequence, Ts, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, ProducerId, Refusal, Sequence, Ts, wire};
 use prost::Message;
 
 use super::{Catalog, Outcome};
@@ -21,10 +21,18 @@ const PRODUCERS_MAX: usize = 1024;
 pub struct Proposal {
     pub producer: ProducerId,
     pub sequence: Sequence,
+    /// The database whose objects the command names.
+    pub database: DatabaseId,
     pub command: Command,
 }
 
 impl Proposal {
+    /// A command of the meta group itself, which is never repeated.
+    #[must_use]
+    pub fn once(command: Command) -> Self {
+        Self { producer: ProducerId(0), sequence: Sequence(0), database: DatabaseId::MAIN, command }
+    }
+
     /// Decodes the bytes of a log entry, an encoded `ProposeRequest`. `None` for a command that this version does not
     /// know.
     #[must_use]
@@ -33,6 +41,7 @@ impl Proposal {
         Some(Self {
             producer: ProducerId(request.producer),
             sequence: Sequence(request.sequence),
+            database: DatabaseId::of_wire(request.database),
             command: Command::try_from(request.command?).ok()?,
         })
     }
@@ -72,16 +81,16 @@ pub(super) struct Answered {
 impl Catalog {
     /// Applies a proposal. If it was applied before, returns its first answer.
     pub fn apply_proposal(&mut self, index: u64, proposal: Proposal) -> Answer {
-        let Proposal { producer, sequence, command } = proposal;
+        let Proposal { producer, sequence, database, command } = proposal;
         let oracle_before = self.oracle_upto();
         if producer == ProducerId(0) {
-            let outcome = self.apply(index, command);
+            let outcome = self.within(database, |catalog| catalog.apply(index, command));
             return Answer { outcome, version: self.version(), oracle_before };
         }
         if let Some((outcome, version)) = self.proposals.answer(producer, sequence) {
             return Answer { outcome, version, oracle_before };
         }
-        let outcome = self.apply(index, command);
+        let outcome = self.within(database, |catalog| catalog.apply(index, command));
         let version = self.version();
         self.proposals.remember(index, producer, sequence, (outcome.clone(), version));
         Answer { outcome, version, oracle_before }

@@ -120,6 +120,7 @@ impl Catalog {
                 CatalogObject::Workspace(workspace) => catalog.put_workspace(workspace),
                 CatalogObject::Comment(comment) => catalog.put_comment(comment),
                 CatalogObject::Job(job) => catalog.put_job(job),
+                CatalogObject::Database(database) => catalog.put_database(database),
             }
         }
         let counters = catalog.setting(CEILINGS).and_then(parse_ceilings);
@@ -191,7 +192,7 @@ mod tests {
     use meridian_proto::object::Object;
     use meridian_proto::placement::PlacementCommand;
     use meridian_proto::start::Start;
-    use meridian_proto::{ChunkId, Incarnation, ProducerId, Slot, TimeUs};
+    use meridian_proto::{ChunkId, Incarnation, Slot, TimeUs};
     use rand::{Rng, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
@@ -218,7 +219,7 @@ mod tests {
 
         fn apply(&mut self, command: Command) -> Reply {
             self.index += 1;
-            let proposal = Proposal { producer: ProducerId(0), sequence: 0.into(), command };
+            let proposal = Proposal::once(command);
             let reply = self.catalog.apply_entry(self.index, proposal, StartMark(7)).outcome.unwrap();
             let mut history = History::starting_at(self.view.version());
             history.record(self.catalog.version(), self.catalog.take_changed());
@@ -299,7 +300,7 @@ mod tests {
         for (sequence, count) in [(wide, 900_001), (small, 5), (falling, 32)] {
             let mut old = Followed::new();
             let (namespace, name, kind) = ("public".to_owned(), "s".to_owned(), ObjectKind::Sequence(sequence));
-            let object = Object { oid: 0, namespace, name, kind };
+            let object = Object::new(namespace, name, kind);
             old.apply(Command::CreateObject { object, replaces: false, if_not_exists: false });
             let oid = old.catalog.counters.oid;
             for _ in 0..60 {

@@ -4,17 +4,14 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::Reply;
-use meridian_proto::object::ObjectKind;
-use meridian_proto::role::{
-    Access, AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, DATABASE_OID, EVERYBODY, ObjectName, PREDEFINED,
-    PUBLIC_SCHEMA_OID, Role,
-};
+use meridian_proto::role::{Access, AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, EVERYBODY, ObjectName, PREDEFINED, Role};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, INVALID_GRANT_OPERATION, INVALID_SCHEMA_NAME, RESERVED_NAME,
     SYNTAX_ERROR, UNDEFINED_OBJECT, UNDEFINED_TABLE,
 };
 use meridian_proto::{Refusal, RoleId};
 
+use super::databases::dropped_database;
 use super::tables::PUBLIC;
 use super::{Catalog, Outcome};
 
@@ -64,6 +61,7 @@ impl Catalog {
         }
         self.roles.remove(&id);
         self.changed.insert(CatalogObjectKey::Role(id));
+        self.forget_settings_of(id);
         let concerned = |role: &&Arc<Role>| {
             role.member_of.iter().any(|group| group.role == id)
                 || role.defaults.iter().any(|default| default.grant.grantee == id)
@@ -96,17 +94,21 @@ impl Catalog {
             let object = continuous.materialization.0;
             self.put_access(Access { object, ..access.clone() });
         }
+        // The query of a materialized view runs with the privileges of its owner.
+        let query = self.objects.values().find(|object| object.materialized().is_some_and(|of| of.table.0 == oid));
+        if let Some(object) = query.map(|query| query.oid) {
+            self.put_access(Access { object, owner: access.owner, grants: Vec::new() });
+        }
         self.put_access(access);
         Ok(Reply::Done)
     }
 
     fn oid_of(&self, object: &ObjectName) -> Result<u32, Refusal> {
         match object {
-            ObjectName::Database => Ok(DATABASE_OID),
-            ObjectName::Schema(name) if name == PUBLIC => Ok(PUBLIC_SCHEMA_OID),
+            ObjectName::Database(id) => self.database(*id).map(|_| id.0).ok_or_else(dropped_database),
+            ObjectName::Schema(name) if name == PUBLIC => self.check_scope().map(|()| self.scope.public_schema()),
             ObjectName::Schema(name) => {
-                let is_it = |object: &&Arc<_>| self.is_schema(object, name);
-                let found = self.objects.values().find(is_it).map(|object| object.oid);
+                let found = self.schema(name).map(|object| object.oid);
                 found.ok_or_else(|| Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
             }
             ObjectName::Relation { namespace, name } => {
@@ -116,10 +118,6 @@ impl Catalog {
                 table.or_else(object).ok_or_else(missing)
             }
         }
-    }
-
-    fn is_schema(&self, object: &meridian_proto::object::Object, name: &str) -> bool {
-        matches!(object.kind, ObjectKind::Schema) && object.name == name
     }
 
     pub(super) fn has_role(&self, id: RoleId) -> bool {
@@ -208,10 +206,12 @@ mod tests {
             assert!(catalog.create_role(role(name, &[])).is_err(), "{name}");
         }
         let grant = Grant { grantee: id, privileges: Privileges::CREATE, grantable: Privileges::NONE };
-        catalog.change_access(&ObjectName::Database, AccessChange::Grant(grant)).unwrap();
+        catalog
+            .change_access(&ObjectName::Database(meridian_proto::DatabaseId::MAIN), AccessChange::Grant(grant))
+            .unwrap();
         assert_eq!(state(catalog.drop_role(id)), "2BP01");
         let revoke = AccessChange::Revoke { grant, options_only: false };
-        catalog.change_access(&ObjectName::Database, revoke).unwrap();
+        catalog.change_access(&ObjectName::Database(meridian_proto::DatabaseId::MAIN), revoke).unwrap();
         catalog.create_role(role("one", &[id.0])).unwrap();
         catalog.drop_role(id).unwrap();
         assert!(catalog.roles.values().all(|role| role.member_of.is_empty()), "members of a dropped role are free");

@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, Outcome, name_of};
 
 /// PostgreSQL's limit (`MaxHeapAttributeNumber`).
 const COLUMNS_MAX: usize = 1600;
@@ -43,6 +43,8 @@ impl Catalog {
         let last_column = ColumnId(create.columns.len() as u16);
         let mut table = Table {
             id,
+            database: self.scope,
+            skips_foreign_keys: false,
             namespace: create.namespace,
             name: create.name,
             schema: TableSchema { version: SchemaVersion(1), columns: numbered(create.columns) },
@@ -80,14 +82,14 @@ impl Catalog {
         self.drop_jobs_of(id);
         self.forget_access(id.0);
         if let Some(table) = self.tables.remove(&id) {
-            self.names.remove(&(table.namespace.clone(), table.name.clone()));
+            self.names.remove(&name_of(&table));
             self.changed.insert(CatalogObjectKey::Table(id));
             self.drop_group_if_unused(table.group);
         }
     }
 
     pub(super) fn table_id(&self, namespace: &str, name: &str) -> Option<TableId> {
-        self.names.get(&(namespace.to_owned(), name.to_owned())).copied()
+        self.names.get(&(self.scope, namespace.to_owned(), name.to_owned())).copied()
     }
 
     /// Marks the table's chunks as dropped. Their primaries tell all participants their decisions, then have the chunks

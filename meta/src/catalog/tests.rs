@@ -615,7 +615,7 @@ fn what_changes_nothing_makes_no_version() {
 fn a_repeated_proposal_gets_its_first_answer() {
     let mut catalog = Catalog::default();
     let propose = |catalog: &mut Catalog, index, sequence, command| {
-        let proposal = Proposal { producer: ProducerId(7), sequence: Sequence(sequence), command };
+        let proposal = Proposal { producer: ProducerId(7), sequence: Sequence(sequence), ..Proposal::once(command) };
         catalog.apply_proposal(index, proposal)
     };
     let first = propose(&mut catalog, 1, 1, create_table("cpu"));
@@ -663,7 +663,7 @@ fn an_image_holds_everything_and_damage_is_an_error() {
     lab.allocate(&[("cpu", 0, 0), ("cpu", 3, WEEK)]);
     lab.ok(Command::ExtendOracle { upto: Ts(500) });
     lab.ok(Command::SetSetting { name: "a".into(), value: Some("b".into()) });
-    let proposal = Proposal { producer: ProducerId(9), sequence: Sequence(4), command: create_table("cpu") };
+    let proposal = Proposal { producer: ProducerId(9), sequence: Sequence(4), ..Proposal::once(create_table("cpu")) };
     lab.catalog.apply_proposal(100, proposal.clone());
     lab.catalog.take_changed();
     let bytes = lab.catalog.encode();

@@ -60,7 +60,7 @@ enum Alteration {
     Of(u32),
     /// A real-time aggregate now takes other buckets from its stored rows.
     Watermark(u32),
-    /// A role, a privilege, a comment or a job has changed.
+    /// A database, a role, a privilege, a comment or a job has changed.
     Other,
 }
 
@@ -235,7 +235,7 @@ impl Catalog {
                 let is_same = before.jobs.get(id).zip(self.jobs.get(id)).is_some_and(is_same_job);
                 (!is_same).then_some(Alteration::Other)
             }
-            CatalogObjectKey::Role(_) => Some(Alteration::Other),
+            CatalogObjectKey::Role(_) | CatalogObjectKey::Database(_) => Some(Alteration::Other),
             _ => None,
         }
     }

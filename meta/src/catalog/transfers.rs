@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table, TableKind};
+use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Cell, Chunk, Table, TableKind};
 use meridian_proto::command::Reply;
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::transfer::{Floors, LAST_BACKUP, LAST_RESTORE, Transfer, TransferKind, TransferStep};
 use meridian_proto::workspace::{Workspace, private_namespace, workspace_of};
-use meridian_proto::{CatalogVersion, ChunkId, Refusal, TimeUs, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, FIRST_OID, Refusal, TimeUs, Ts};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, Outcome, name_of};
 
 /// The setting with the last number that a backup was given.
 const LAST_NUMBER: &str = "backup.number";
@@ -114,7 +114,15 @@ impl Catalog {
         let roles = self.roles.values().filter(|role| role.id != BOOTSTRAP);
         let roles = roles.map(|role| format!("it has the role \"{}\"", role.name));
         let jobs = self.jobs.keys().map(|job| format!("it has the job {job}"));
-        tables.chain(objects).chain(roles).chain(jobs).next().map_or(Ok(()), |reason| Err(not_empty(&reason)))
+        let databases = self.databases.values().filter(|database| database.id.0 >= FIRST_OID);
+        let databases = databases.map(|database| format!("it has the database \"{}\"", database.name));
+        tables
+            .chain(objects)
+            .chain(roles)
+            .chain(jobs)
+            .chain(databases)
+            .next()
+            .map_or(Ok(()), |reason| Err(not_empty(&reason)))
     }
 
     fn add_table(&mut self, version: CatalogVersion, workspace: u32, mut table: Table) -> Result<(), Refusal> {
@@ -160,13 +168,18 @@ impl Catalog {
         if kind == TransferKind::Restore {
             self.check_empty(workspace.oid)?;
             self.set_setting(LAST_RESTORE.to_owned(), Some(workspace.oid.to_string()))?;
+            // The backup has all its databases, or none if its release knew only one.
+            self.changed.extend(std::mem::take(&mut self.databases).into_keys().map(CatalogObjectKey::Database));
         }
         let mut tables = Vec::new();
         for object in objects {
             match object {
                 CatalogObject::Table(table) => tables.push(table),
                 CatalogObject::Object(object) if kind == TransferKind::Restore => self.put_object(object),
-                CatalogObject::Object(object) => drop(self.create_object(object, false, false)?),
+                CatalogObject::Object(object) => {
+                    self.within(object.database, |catalog| catalog.create_object(object, false, false))?;
+                }
+                CatalogObject::Database(database) if kind == TransferKind::Restore => self.put_database(database),
                 CatalogObject::Role(role) => self.put_role(role),
                 CatalogObject::Access(access) => self.put_access(access),
                 CatalogObject::Comment(comment) => self.put_comment(comment),
@@ -175,7 +188,9 @@ impl Catalog {
                 other => return Err(Refusal::Protocol(format!("{:?} cannot be restored", other.key()))),
             }
         }
-        tables.into_iter().try_for_each(|table| self.publish_table(workspace.oid, table))?;
+        for table in tables {
+            self.within(table.database, |catalog| catalog.publish_table(workspace.oid, table))?;
+        }
         // A backup may be damaged in a way that its checksums do not show.
         self.validate().map_err(Refusal::Protocol)?;
         Ok(Reply::Done)
@@ -194,7 +209,7 @@ impl Catalog {
         if let Some(chunk) = self.chunks_of(id).find(|chunk| chunk.is_replicated()) {
             return Err(Refusal::Conflict(format!("chunk {} was moved while it was restored", chunk.id)));
         }
-        self.names.remove(&(loaded.namespace.clone(), loaded.name.clone()));
+        self.names.remove(&name_of(&loaded));
         self.put_table(Table { namespace, name, constraints, ..Table::clone(&loaded) });
         Ok(())
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use meridian_proto::FIRST_OID;
 use meridian_proto::catalog::{Chunk, NodeRole, Table};
+use meridian_proto::workspace::workspace_of;
 
-use super::{Catalog, chunk_cell};
+use super::{Catalog, chunk_cell, name_of};
 
 impl Catalog {
     /// Checks all invariants.
@@ -17,6 +18,7 @@ impl Catalog {
         self.chunks.values().try_for_each(|chunk| self.validate_chunk(chunk))?;
         self.validate_indexes()?;
         self.validate_counters()?;
+        self.validate_databases()?;
         let stray = self.marks.keys().find(|node| !self.nodes.contains_key(node));
         check(stray.is_none(), || format!("there is a mark of node {stray:?}, which is not there"))?;
         for job in self.jobs.values() {
@@ -81,11 +83,18 @@ impl Catalog {
         check(replicas.iter().all(|id| is_data(*id)), || format!("chunk {id} is on no data node"))
     }
 
+    /// A restore loads its tables before it creates their databases, so private tables are left out.
+    fn validate_databases(&self) -> Result<(), String> {
+        let tables =
+            self.tables.values().filter(|table| workspace_of(&table.namespace).is_none()).map(|of| of.database);
+        let jobs = self.jobs.values().filter(|job| !job.is_backup_policy()).map(|job| job.database);
+        let mut used = tables.chain(self.objects.values().map(|object| object.database)).chain(jobs);
+        let missing = used.find(|id| self.database(*id).is_none());
+        check(missing.is_none(), || format!("{missing:?} has contents, but is not there"))
+    }
+
     fn validate_indexes(&self) -> Result<(), String> {
-        let named = self
-            .tables
-            .values()
-            .all(|table| self.names.get(&(table.namespace.clone(), table.name.clone())) == Some(&table.id));
+        let named = self.tables.values().all(|table| self.names.get(&name_of(table)) == Some(&table.id));
         check(named && self.names.len() == self.tables.len(), || "names and tables differ".to_owned())?;
         let placed = self.chunks.values().all(|chunk| self.cells.get(&chunk_cell(chunk)) == Some(&chunk.id));
         check(placed && self.cells.len() == self.chunks.len(), || "cells and chunks differ".to_owned())

@@ -20,6 +20,7 @@ impl Catalog {
         let oid = self.next_oid();
         self.put_workspace(Workspace {
             oid,
+            database: self.scope,
             node,
             incarnation,
             claims: vec![],
@@ -157,7 +158,7 @@ impl Catalog {
         workspace.claims.extend(private);
         let mut commands = std::mem::take(&mut workspace.prepared);
         commands.iter_mut().for_each(|command| self.renew_seals(&workspace, command));
-        self.apply_batch(version, commands)?;
+        self.within(workspace.database, |catalog| catalog.apply_batch(version, commands))?;
         workspace.claims.iter().for_each(|claim| self.supersede(claim));
         let narrows = |claim: &Claim| {
             self.tables.get(&claim.table).is_some_and(|table| claim.schema.is_narrowed_by(&table.schema))
@@ -202,6 +203,7 @@ impl Catalog {
         let objects = self.objects.values().filter(|object| workspace_of(&object.namespace) == Some(workspace.oid));
         let objects: Vec<u32> = objects.map(|object| object.oid).collect();
         objects.into_iter().for_each(|oid| self.remove_object(oid));
+        self.drop_unfinished_databases(workspace.oid);
         self.workspaces.remove(&workspace.oid);
         self.changed.insert(CatalogObjectKey::Workspace(workspace.oid));
     }

@@ -9,7 +9,7 @@ use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{ClusterId, NodeId, ProducerId, Refusal, Sequence, wire};
+use meridian_proto::{ClusterId, NodeId, Refusal, wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -123,7 +123,7 @@ impl Shared {
 }
 
 async fn propose(group: &Group, command: Command) -> Result<Reply, Refusal> {
-    let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+    let proposal = Proposal::once(command);
     match tokio::time::timeout(ANNOUNCE_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => answer.outcome,
         Ok(Err(failure)) => Err(unavailable(failure)),

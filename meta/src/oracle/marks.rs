@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use meridian_proto::command::Command;
 use meridian_proto::time_mark::{MARK_SPACING_US, NoMark, TimeMark};
-use meridian_proto::{NodeId, ProducerId, Sequence, TimeUs, Ts};
+use meridian_proto::{NodeId, TimeUs, Ts};
 use tracing::debug;
 
 use super::Timestamps;
@@ -152,7 +152,7 @@ impl Timestamps {
         };
         let Some(upto) = marks.last().map(|mark| mark.snapshot) else { return };
         let command = Command::NoteMarks { marks, follows_gap };
-        let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+        let proposal = Proposal::once(command);
         match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
             Ok(Ok(_)) => self.unlogged().forget_upto(upto),
             failed => debug!(?failed, "marks not logged yet"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use meridian_proto::{TransactionId, wire};
+use meridian_proto::{DatabaseId, TransactionId, wire};
 
 use crate::peers::Peers;
 use crate::settings::Settings;
@@ -33,6 +33,7 @@ pub trait Link: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct Client {
     pub user: String,
+    pub database: DatabaseId,
     pub address: Option<SocketAddr>,
     pub connected_us: i64,
     /// Settings of the session, which contain `application_name`.
@@ -108,12 +109,14 @@ impl Activity {
         self: &Arc<Self>,
         pid: i32,
         user: &str,
+        database: DatabaseId,
         address: Option<SocketAddr>,
         settings: &Arc<Mutex<Settings>>,
         now_us: i64,
     ) -> Present {
         let client = Arc::new(Client {
             user: user.to_owned(),
+            database,
             address,
             connected_us: now_us,
             settings: Arc::clone(settings),
@@ -133,6 +136,7 @@ impl Client {
         wire::SessionActivity {
             pid,
             user: self.user.clone(),
+            database: self.database.wire(),
             application: lock(&self.settings).text("application_name").to_owned(),
             client_address: self.address.map(|address| address.ip().to_canonical().to_string()),
             client_port: self.address.map(|address| address.port().into()),
@@ -190,6 +194,12 @@ impl Present {
         self.client.doing().query
     }
 
+    /// The start of the running statement; `None` if none runs.
+    pub fn active_since_us(&self) -> Option<i64> {
+        let doing = lock(&self.client.doing);
+        (doing.state == "active").then_some(doing.query_us)
+    }
+
     /// Notes the start of a statement. `query` is `None` if its text was noted before.
     pub fn begin(&self, query: Option<&str>, now_us: i64) {
         let mut doing = lock(&self.client.doing);
@@ -235,7 +245,7 @@ mod tests {
     fn a_client_is_seen_as_long_as_it_is_there() {
         let activity = Arc::new(Activity::default());
         let settings = Arc::new(Mutex::new(Settings::new("meridian", &[]).unwrap()));
-        let present = activity.enter(7, "meridian", None, &settings, 1);
+        let present = activity.enter(7, "meridian", DatabaseId::MAIN, None, &settings, 1);
         present.begin(Some(&"ü".repeat(600)), 2);
         let doing = activity.clients()[0].1.doing();
         assert_eq!((doing.state, doing.query.len(), doing.query_us), ("active", 1024, 2));

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_pgtypes::Format;
+use meridian_proto::DatabaseId;
 use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 
 use crate::advisory::AdvisoryLocks;
@@ -24,6 +25,7 @@ pub struct Environment {
     /// The role that the session belongs to.
     pub session_user: String,
     pub database: String,
+    pub database_id: DatabaseId,
     pub pid: i32,
     pub locks: Arc<AdvisoryLocks>,
     pub sequences: Arc<Sequences>,

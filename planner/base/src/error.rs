@@ -41,6 +41,8 @@ pub struct About {
     pub table: String,
     pub column: Option<String>,
     pub constraint: Option<String>,
+    /// The function of PostgreSQL that raises this error, where drivers know the error by that name.
+    pub routine: Option<&'static str>,
 }
 
 impl SqlError {
@@ -63,7 +65,7 @@ impl SqlError {
     pub fn about(mut self, table: &Table, constraint: Option<&str>) -> Self {
         let constraint = constraint.map(str::to_owned);
         let (schema, name) = (table.namespace.clone(), table.name.clone());
-        self.about = Some(Box::new(About { schema, table: name, column: None, constraint }));
+        self.about = Some(Box::new(About { schema, table: name, constraint, ..About::default() }));
         self
     }
 
@@ -91,6 +93,12 @@ impl SqlError {
     #[must_use]
     pub fn with_context(mut self, context: impl Into<String>) -> Self {
         self.context = Some(context.into());
+        self
+    }
+
+    #[must_use]
+    pub fn with_routine(mut self, routine: &'static str) -> Self {
+        self.about.get_or_insert_default().routine = Some(routine);
         self
     }
 

@@ -30,6 +30,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
         user: "meridian".to_owned(),
         session_user: "meridian".to_owned(),
         database: "meridian".to_owned(),
+        database_id: meridian_proto::DatabaseId::MAIN,
         pid: 7,
         locks: Arc::default(),
         sequences: Arc::default(),
@@ -119,6 +120,8 @@ fn hosts() -> Table {
 
 fn table(id: u32, name: &str, columns: Vec<Column>, kind: TableKind) -> Table {
     Table {
+        database: meridian_proto::DatabaseId::MAIN,
+        skips_foreign_keys: false,
         id: TableId(id),
         namespace: "public".to_owned(),
         name: name.to_owned(),

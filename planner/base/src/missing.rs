@@ -92,8 +92,17 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
     xml_is_well_formed_content xml_is_well_formed_document xmlagg xmlcomment xmlexists xmlvalidate xpath \
     xpath_exists";
 
+/// Functions of pgcrypto that need ciphers.
+const OF_PGCRYPTO: &str = "armor crypt dearmor decrypt decrypt_iv encrypt encrypt_iv gen_salt pgp_armor_headers \
+    pgp_key_id pgp_pub_decrypt pgp_pub_decrypt_bytea pgp_pub_encrypt pgp_pub_encrypt_bytea pgp_sym_decrypt \
+    pgp_sym_decrypt_bytea pgp_sym_encrypt pgp_sym_encrypt_bytea";
+
 /// The error for a function that Meridian lacks; `None` if PostgreSQL and TimescaleDB lack it too.
 pub fn is_missing(name: &str) -> Option<SqlError> {
+    if OF_PGCRYPTO.split(' ').any(|known| known == name) {
+        let hint = "Of pgcrypto, Meridian has digest, hmac, gen_random_bytes and gen_random_uuid.";
+        return Some(SqlError::unsupported(format!("function {name} of pgcrypto is not supported")).with_hint(hint));
+    }
     NAMES.split(' ').any(|known| known == name).then(|| {
         SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.")

@@ -2,8 +2,6 @@
 //! values that differ from the defaults. A rollback restores the values from before the transaction. SET LOCAL ends
 //! with the transaction in any case.
 
-pub mod listing;
-
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -11,7 +9,9 @@ use std::time::Duration;
 use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, IntervalStyle, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
-use meridian_proto::sqlstate::{CANT_CHANGE_RUNTIME_PARAM, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{
+    CANT_CHANGE_RUNTIME_PARAM, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT,
+};
 
 use crate::error::SqlError;
 use crate::random::Random;
@@ -77,6 +77,9 @@ macro_rules! definitions {
     };
 }
 
+mod inert;
+pub mod listing;
+
 const fn integer(min: i64, max: i64, unit: Unit) -> Kind {
     Kind::Integer { min, max, unit }
 }
@@ -85,52 +88,30 @@ const LEVELS: Kind =
     Kind::Enum(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error", "info"]);
 const ISOLATIONS: Kind = Kind::Enum(&["read uncommitted", "read committed", "repeatable read"]);
 
-/// All parameters, sorted by name. Many exist only because clients set them, and have no effect.
+/// The parameters that have an effect, or tell a fact.
 static DEFINITIONS: &[Definition] = definitions! {
     "application_name" = "", Kind::Text, true, "Sets the application name to be reported in statistics and logs.";
     "array_nulls" = "on", Kind::Bool, false, "Enable input of NULL elements in arrays.";
     "backslash_quote" = "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"]), false, "Sets whether \"\\'\" is allowed in string literals.";
-    "backtrace_functions" = "", Kind::Text, false, "Log backtrace for errors in these functions.";
     "block_size" = "8192", Kind::Fixed, false, "Shows the size of a disk block.";
     "bytea_output" = "hex", Kind::Enum(&["hex", "escape"]), false, "Sets the output format for bytea.";
     "check_function_bodies" = "on", Kind::Bool, false, "Check routine bodies during CREATE FUNCTION and CREATE PROCEDURE.";
     "client_encoding" = "UTF8", Kind::Encoding, true, "Sets the client's character set encoding.";
     "client_min_messages" = "notice", LEVELS, false, "Sets the message levels that are sent to the client.";
-    "cursor_tuple_fraction" = "0.1", Kind::Real { min: 0.0, max: 1.0 }, false, "Sets the planner's estimate of the fraction of a cursor's rows that will be retrieved.";
     "data_directory_mode" = "0700", Kind::Fixed, false, "Shows the mode of the data directory.";
     "DateStyle" = "ISO, MDY", Kind::DateStyle, true, "Sets the display format for date and time values.";
     "default_table_access_method" = "heap", Kind::Text, false, "Sets the default table access method for new tables.";
-    "default_tablespace" = "", Kind::Text, false, "Sets the default tablespace to create tables and indexes in.";
-    "default_text_search_config" = "pg_catalog.english", Kind::Text, false, "Sets default text search configuration.";
-    "default_transaction_deferrable" = "off", Kind::Bool, false, "Sets the default deferrable status of new transactions.";
     "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the transaction isolation level of each new transaction.";
     "default_transaction_read_only" = "off", Kind::Bool, true, "Sets the default read-only status of new transactions.";
-    "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, Unit::None), false, "Sets the planner's assumption about the total size of the data caches.";
-    "enable_seqscan" = "on", Kind::Bool, false, "Enables the planner's use of sequential-scan plans.";
-    "enable_bitmapscan" = "on", Kind::Bool, false, "Enables the planner's use of bitmap-scan plans.";
-    "enable_hashagg" = "on", Kind::Bool, false, "Enables the planner's use of hashed aggregation plans.";
-    "enable_hashjoin" = "on", Kind::Bool, false, "Enables the planner's use of hash join plans.";
-    "enable_indexonlyscan" = "on", Kind::Bool, false, "Enables the planner's use of index-only-scan plans.";
-    "enable_indexscan" = "on", Kind::Bool, false, "Enables the planner's use of index-scan plans.";
-    "enable_mergejoin" = "on", Kind::Bool, false, "Enables the planner's use of merge join plans.";
-    "enable_nestloop" = "on", Kind::Bool, false, "Enables the planner's use of nested-loop join plans.";
-    "enable_sort" = "on", Kind::Bool, false, "Enables the planner's use of explicit sort steps.";
-    "escape_string_warning" = "on", Kind::Bool, false, "Warn about backslash escapes in ordinary string literals.";
     "extra_float_digits" = "1", integer(-15, 3, Unit::None), false, "Sets the number of digits displayed for floating-point values.";
-    "force_parallel_mode" = "off", Kind::Enum(&["off", "on", "regress"]), false, "Forces use of parallel query facilities.";
-    "from_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false, "Sets the FROM-list size beyond which subqueries are not collapsed.";
-    "geqo" = "on", Kind::Bool, false, "Enables genetic query optimization.";
     "hot_standby" = "on", Kind::Fixed, false, "Allows connections and queries during recovery.";
     "idle_in_transaction_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed idle time between queries, when in a transaction.";
     "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed idle time between queries, when not in a transaction.";
     "in_hot_standby" = "off", Kind::Fixed, true, "Shows whether hot standby is currently active.";
     "integer_datetimes" = "on", Kind::Fixed, true, "Shows whether datetimes are integer based.";
     "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "Sets the display format for interval values.";
-    "jit" = "off", Kind::Bool, false, "Allow JIT compilation.";
-    "join_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false, "Sets the FROM-list size beyond which JOIN constructs are not flattened.";
     "lc_collate" = "C", Kind::Fixed, false, "Shows the collation order locale.";
     "lc_ctype" = "C.UTF-8", Kind::Fixed, false, "Shows the character classification and case conversion locale.";
-    "lc_messages" = "C", Kind::Text, false, "Sets the language in which messages are displayed.";
     "lc_monetary" = "C", Kind::Text, false, "Sets the locale for formatting monetary amounts.";
     "lc_numeric" = "C", Kind::Text, false, "Sets the locale for formatting numbers.";
     "lc_time" = "C", Kind::Text, false, "Sets the locale for formatting date and time values.";
@@ -138,11 +119,9 @@ static DEFINITIONS: &[Definition] = definitions! {
     "lock_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed duration of any wait for a lock.";
     "log_min_duration_statement" = "-1", integer(-1, INTEGER_MAX, Unit::Ms), false, "Sets the minimum execution time above which all statements will be logged.";
     "log_statement" = "none", Kind::Enum(&["none", "ddl", "mod", "all"]), false, "Sets the type of statements logged.";
-    "maintenance_work_mem" = "65536", integer(1024, INTEGER_MAX, Unit::KiB), false, "Sets the maximum memory to be used for maintenance operations.";
     "max_connections" = "1000", Kind::Fixed, false, "Sets the maximum number of concurrent connections.";
     "max_identifier_length" = "63", Kind::Fixed, false, "Shows the maximum identifier length.";
     "max_index_keys" = "32", Kind::Fixed, false, "Shows the maximum number of index keys.";
-    "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per executor node.";
     "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
     "meridian.enable_join_pushdown" = "on", Kind::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
     "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
@@ -151,15 +130,10 @@ static DEFINITIONS: &[Definition] = definitions! {
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
     "meridian.show_table_options" = "on", Kind::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
     "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false, "Chooses the algorithm for encrypting passwords.";
-    "plan_cache_mode" = "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), false, "Controls the planner's selection of custom or generic plan.";
     "port" = "5433", Kind::Fixed, false, "Sets the TCP port the server listens on.";
-    "quote_all_identifiers" = "off", Kind::Bool, false, "When generating SQL fragments, quote all identifiers.";
-    "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a nonsequentially fetched disk page.";
     "role" = "none", Kind::Fixed, false, "Sets the current role.";
-    "row_security" = "on", Kind::Bool, false, "Enable row security.";
     "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
     "search_path" = "\"$user\", public", Kind::Text, false, "Sets the schema search order for names that are not schema-qualified.";
-    "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a sequentially fetched disk page.";
     "server_encoding" = "UTF8", Kind::Fixed, true, "Shows the server (database) character set encoding.";
     "server_version" = "15.13", Kind::Fixed, true, "Shows the server version.";
     "server_version_num" = "150013", Kind::Fixed, false, "Shows the server version as an integer.";
@@ -170,52 +144,30 @@ static DEFINITIONS: &[Definition] = definitions! {
     "ssl" = "off", Kind::Fixed, false, "Enables SSL connections.";
     "standard_conforming_strings" = "on", Kind::Enum(&["on"]), true, "Causes '...' strings to treat backslashes literally.";
     "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed duration of any statement.";
-    "synchronize_seqscans" = "on", Kind::Bool, false, "Enable synchronized sequential scans.";
-    "synchronous_commit" = "on", Kind::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false, "Sets the current transaction's synchronization level.";
     "tcp_keepalives_count" = "0", integer(0, INTEGER_MAX, Unit::None), false, "Maximum number of TCP keepalive retransmits.";
     "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between issuing TCP keepalives.";
     "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between TCP keepalive retransmits.";
     "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "TCP user timeout.";
-    "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false, "Sets the maximum number of temporary buffers used by each session.";
     "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false, "Sets the number of copies of each chunk of a new hypertable.";
     "TimeZone" = "UTC", Kind::TimeZone, true, "Sets the time zone for displaying and interpreting time stamps.";
-    "transaction_deferrable" = "off", Kind::Bool, false, "Whether to defer a read-only serializable transaction.";
     "transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the current transaction's isolation level.";
     "transaction_read_only" = "off", Kind::Bool, false, "Sets the current transaction's read-only status.";
-    "vacuum_cost_delay" = "0", Kind::Real { min: 0.0, max: 100.0 }, false, "Vacuum cost delay in milliseconds.";
     "autovacuum" = "off", Kind::Fixed, false, "Starts the autovacuum subprocess; segments are compacted instead.";
-    "constraint_exclusion" = "partition", Kind::Enum(&["partition", "on", "off"]), false, "Enables the planner to use constraints to optimize queries.";
-    "cpu_index_tuple_cost" = "0.005", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an index entry.";
-    "cpu_operator_cost" = "0.0025", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an operator.";
-    "cpu_tuple_cost" = "0.01", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a row.";
-    "default_statistics_target" = "100", integer(1, 10_000, Unit::None), false, "Sets the default statistics target.";
-    "effective_io_concurrency" = "1", integer(0, 1000, Unit::None), false, "Number of requests that the disk can take at a time.";
-    "enable_gathermerge" = "on", Kind::Bool, false, "Enables the planner's use of gather merge plans.";
-    "enable_incremental_sort" = "on", Kind::Bool, false, "Enables the planner's use of incremental sort steps.";
-    "enable_material" = "on", Kind::Bool, false, "Enables the planner's use of materialization.";
-    "enable_memoize" = "on", Kind::Bool, false, "Enables the planner's use of memoization.";
-    "enable_parallel_append" = "on", Kind::Bool, false, "Enables the planner's use of parallel append plans.";
-    "enable_parallel_hash" = "on", Kind::Bool, false, "Enables the planner's use of parallel hash plans.";
-    "enable_partition_pruning" = "on", Kind::Bool, false, "Enables partition pruning; chunks are always pruned.";
-    "enable_partitionwise_aggregate" = "off", Kind::Bool, false, "Enables partitionwise aggregation and grouping.";
-    "enable_partitionwise_join" = "off", Kind::Bool, false, "Enables partitionwise join.";
-    "enable_tidscan" = "on", Kind::Bool, false, "Enables the planner's use of TID scan plans.";
-    "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false, "Sets the number of FROM items beyond which GEQO is used.";
-    "hash_mem_multiplier" = "2", Kind::Real { min: 1.0, max: 1000.0 }, false, "Multiple of work_mem to use for hash tables.";
-    "max_parallel_maintenance_workers" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per maintenance operation.";
-    "max_parallel_workers" = "8", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel workers at a time.";
-    "parallel_setup_cost" = "1000", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of starting workers.";
-    "parallel_tuple_cost" = "0.1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of handing a row to the leader.";
     "shared_buffers" = "16384", Kind::Fixed, false, "Sets the number of shared memory buffers; caches are those of data nodes.";
     "track_activities" = "on", Kind::Fixed, false, "Collects information about executing commands.";
     "wal_level" = "replica", Kind::Fixed, false, "Sets the level of information written to the WAL.";
-    "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false, "Sets the maximum memory to be used for query workspaces.";
-    "xmlbinary" = "base64", Kind::Enum(&["base64", "hex"]), false, "Sets how binary values are to be encoded in XML.";
-    "xmloption" = "content", Kind::Enum(&["content", "document"]), false, "Sets whether XML data is to be considered as documents or content fragments.";
+    "deadlock_timeout" = "1s", Kind::Fixed, false,
+        "Shows the wait for a lock after which deadlocks are searched.";
+    "timescaledb.license" = "timescale", Kind::Fixed, false,
+        "Tells programs that compression and continuous aggregates exist.";
 };
 
+fn all_definitions() -> impl Iterator<Item = &'static Definition> {
+    DEFINITIONS.iter().chain(inert::INERT)
+}
+
 static BY_NAME: LazyLock<HashMap<String, &'static Definition>> =
-    LazyLock::new(|| DEFINITIONS.iter().map(|d| (d.name.to_ascii_lowercase(), d)).collect());
+    LazyLock::new(|| all_definitions().map(|d| (d.name.to_ascii_lowercase(), d)).collect());
 
 /// A row of SHOW ALL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -267,9 +219,14 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The session begins as a role that is no superuser.
-    pub fn begin_limited(&mut self) {
+    /// The session begins as a role that is no superuser. Its client may not override what superusers have `stored`.
+    pub fn begin_limited(&mut self, stored: &[(String, String)]) -> Result<(), SqlError> {
         self.start.insert("is_superuser".to_owned(), "off".to_owned());
+        let wanted = Self::new("", stored)?;
+        OF_SUPERUSERS
+            .into_iter()
+            .find(|key| self.raw(key) != wanted.raw(key))
+            .map_or(Ok(()), |key| Err(not_superuser(key)))
     }
 
     /// Sets a fixed parameter that describes the server.
@@ -314,6 +271,9 @@ impl Settings {
             return Err(cannot_change(&key).with_hint("A superuser sets it by ALTER ROLE ... SET."));
         }
         let value = self.check(&key, value)?;
+        if OF_SUPERUSERS.contains(&key.as_str()) && !self.is_on("is_superuser") && value != self.raw(&key) {
+            return Err(not_superuser(&key));
+        }
         self.put(&key, Some(value), local);
         self.get(name)
     }
@@ -321,7 +281,7 @@ impl Settings {
     /// Checks a value, and returns it in the form in which it is stored.
     fn check(&self, key: &str, value: &str) -> Result<String, SqlError> {
         if key != DATE_STYLE {
-            return check(key, value);
+            return check(key, value).and_then(|value| check_kept(key, value));
         }
         // Parts that the new value omits keep their old value. DEFAULT stands for the value to which RESET returns.
         let default = self.start.get(key).map_or_else(DateStyle::default, |style| date_style(style));
@@ -408,8 +368,7 @@ impl Settings {
 
     #[must_use]
     pub fn all(&self) -> Vec<Setting> {
-        let mut all: Vec<_> = DEFINITIONS
-            .iter()
+        let mut all: Vec<_> = all_definitions()
             .map(|definition| Setting {
                 name: definition.name.to_owned(),
                 value: self.find(&definition.name.to_ascii_lowercase()).unwrap_or_default(),
@@ -497,6 +456,12 @@ impl Settings {
         self.raw(name).parse().unwrap_or(0)
     }
 
+    /// Whether triggers and foreign keys are off. Released versions let any role store that setting for itself.
+    #[must_use]
+    pub fn is_replica(&self) -> bool {
+        self.raw("session_replication_role") == "replica" && self.is_on("is_superuser")
+    }
+
     #[must_use]
     pub fn is_on(&self, name: &str) -> bool {
         self.raw(name) == "on"
@@ -510,6 +475,9 @@ impl Settings {
 
 /// Parameters that say who the session is.
 const IDENTITY: [&str; 3] = ["role", "session_authorization", "is_superuser"];
+/// Parameters that turn checks off, or decide what the log gets.
+pub const OF_SUPERUSERS: [&str; 3] = ["session_replication_role", "log_statement", "log_min_duration_statement"];
+
 const DATE_STYLE: &str = "datestyle";
 
 /// Parses a DateStyle that was already checked.
@@ -524,6 +492,10 @@ fn canonical_key(name: &str) -> String {
 
 fn unrecognized(name: &str) -> SqlError {
     SqlError::new(UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+}
+
+fn not_superuser(name: &str) -> SqlError {
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set parameter \"{name}\""))
 }
 
 fn cannot_change(name: &str) -> SqlError {
@@ -568,6 +540,22 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
             Ok(Encoding::parse(value, invalid)?.name().to_owned())
         }
     }
+}
+
+/// Refuses a valid value whose promise Meridian would not keep.
+fn check_kept(key: &str, value: String) -> Result<String, SqlError> {
+    let locale = value.split('.').next().unwrap_or_default();
+    let is_kept = match key {
+        "array_nulls" => value == "on",
+        "backslash_quote" => value != "off",
+        "default_table_access_method" => value == "heap",
+        "password_encryption" => value != "md5",
+        "lc_monetary" | "lc_numeric" => ["", "C", "POSIX"].contains(&locale),
+        // The names of days and months are English.
+        "lc_time" => ["", "C", "POSIX"].contains(&locale) || locale.starts_with("en_"),
+        _ => true,
+    };
+    if is_kept { Ok(value) } else { Err(SqlError::unsupported(format!("{key} = \"{value}\" is not supported"))) }
 }
 
 fn check_enum(name: &str, value: &str, values: &[&str]) -> Result<String, SqlError> {

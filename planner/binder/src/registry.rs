@@ -12,7 +12,7 @@ pub use self::function::{
     Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Volatility,
 };
 
-const TABLES: [&str; 11] = [
+const TABLES: [&str; 12] = [
     include_str!("registry/operators.txt"),
     include_str!("registry/numbers.txt"),
     include_str!("registry/texts.txt"),
@@ -23,10 +23,11 @@ const TABLES: [&str; 11] = [
     include_str!("registry/packed.txt"),
     include_str!("registry/system.txt"),
     include_str!("registry/timescale.txt"),
+    include_str!("registry/contrib.txt"),
     include_str!("registry/extensions.txt"),
 ];
 
-/// Whether a user's routine of this name comes before the built-in one. These names of TimescaleDB and its toolkit were
+/// Whether a user's routine of this name comes before the built-in one. These names of PostgreSQL's extensions were
 /// free in released versions, and many are everyday words.
 pub(crate) fn yields(name: &str) -> bool {
     static NAMES: LazyLock<HashSet<&str>> =

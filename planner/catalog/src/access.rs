@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
+use meridian_proto::DatabaseId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
-use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass, PUBLIC_SCHEMA_OID, Privileges};
+use meridian_proto::role::{BOOTSTRAP, ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
 use crate::actor::{Actor, denied};
@@ -56,8 +57,27 @@ impl StatementCatalog {
     }
 
     pub fn check_database(&self, wanted: Privileges) -> Result<(), SqlError> {
-        let (held, _) = self.actor.privileges(&self.view.access(DATABASE_OID), ObjectClass::Database);
-        if held.has(wanted) { Ok(()) } else { Err(denied("database", &self.database)) }
+        self.check_database_of(self.view.current_database(), &self.database, wanted)
+    }
+
+    pub(crate) fn check_database_of(&self, id: DatabaseId, name: &str, wanted: Privileges) -> Result<(), SqlError> {
+        let (held, _) = self.actor.privileges(&self.view.access(id.0), ObjectClass::Database);
+        if held.has(wanted) { Ok(()) } else { Err(denied("database", name)) }
+    }
+
+    /// Checks for the privilege to cancel or end a session of `user`.
+    pub fn check_may_signal(&self, user: &str) -> Result<(), SqlError> {
+        let (actor, role) = (&self.actor, self.view.role_by_name(user));
+        if role.as_ref().is_some_and(|role| role.is_superuser) && !actor.is_superuser {
+            return Err(SqlError::new(
+                INSUFFICIENT_PRIVILEGE,
+                "must be a superuser to signal the session of a superuser",
+            ));
+        }
+        if actor.acts_as(SIGNAL_BACKEND) || role.is_some_and(|role| actor.acts_as(role.id)) {
+            return Ok(());
+        }
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be a member of the session's role or of pg_signal_backend"))
     }
 
     /// Checks for ownership of a table, which most changes of its definition need.

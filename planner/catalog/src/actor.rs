@@ -6,7 +6,8 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
 use meridian_proto::role::{
-    Access, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role, WRITE_ALL_DATA,
+    Access, DATABASE_OWNER, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
+    WRITE_ALL_DATA,
 };
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
 
@@ -42,8 +43,8 @@ impl Actor {
             is_superuser: role.is_superuser,
             creates_roles: role.creates_roles,
             creates_databases: role.creates_databases,
-            groups: groups(view, role.id, true),
-            memberships: groups(view, role.id, false),
+            groups: with_database_owner(view, groups(view, role.id, true)),
+            memberships: with_database_owner(view, groups(view, role.id, false)),
         }
     }
 
@@ -109,6 +110,13 @@ fn groups(view: &CatalogView, role: RoleId, inherited_only: bool) -> BTreeSet<Ro
     found
 }
 
+fn with_database_owner(view: &CatalogView, mut groups: BTreeSet<RoleId>) -> BTreeSet<RoleId> {
+    if groups.contains(&view.access(view.current_database().0).owner) {
+        groups.insert(DATABASE_OWNER);
+    }
+    groups
+}
+
 /// The name of a role, as `pg_get_userbyid` tells it.
 pub fn role_name(view: &CatalogView, role: RoleId) -> Option<String> {
     let predefined = || PREDEFINED.iter().find(|(known, _)| *known == role).map(|(_, name)| (*name).to_owned());
@@ -140,7 +148,10 @@ pub(crate) fn access_items(view: &CatalogView, access: &Access, class: ObjectCla
         .grants
         .iter()
         .map(|grant| format!("{}={}/{owner}", name(grant.grantee), grant.privileges.letters(grant.grantable)));
-    std::iter::once(own).chain(grants).collect()
+    let mut items: Vec<_> = std::iter::once(own).chain(grants).collect();
+    // PostgreSQL's list for a database begins with everybody.
+    items.sort_by_key(|item| class != ObjectClass::Database || !item.starts_with('='));
+    items
 }
 
 pub(crate) fn denied(what: &str, name: &str) -> SqlError {

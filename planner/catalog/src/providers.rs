@@ -6,6 +6,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::{Function, Handle};
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
@@ -15,6 +16,7 @@ use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
 use crate::relation::Relation;
 use crate::routines::function::{described, kernel_of};
@@ -23,6 +25,7 @@ use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
 use crate::timescale::{catalog_functions, maintenance};
+use crate::virtual_table::VirtualTable;
 use crate::{sequence_functions, system};
 
 impl Relations for StatementCatalog {
@@ -60,7 +63,11 @@ impl Relations for StatementCatalog {
         if let Some(Relation::Chunk(table, chunk)) = self.named_chunk(&name) {
             return Some(Arc::new(MeridianTable::new(table, self.reader()).of_chunk(chunk.id)));
         }
-        self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
+        match self.resolve(&name) {
+            Some(table) if self.is_populated(table.id) => self.provider(&table),
+            Some(table) => Some(unpopulated(&table)),
+            None => system::sequence_table(self, &name),
+        }
     }
 
     /// Searches in the planner's order, views first: a view's schema decides whose privileges its query has.
@@ -128,6 +135,13 @@ impl Relations for StatementCatalog {
         };
         Enums(self.overlay.objects_of(&self.view).filter_map(of).collect())
     }
+}
+
+/// The error comes with the first read, since other views may be defined over this one meanwhile.
+fn unpopulated(view: &Table) -> Arc<dyn TableProvider> {
+    let message = format!("materialized view \"{}\" has not been populated", view.name);
+    let error = SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("Use REFRESH MATERIALIZED VIEW.");
+    VirtualTable::of_batches(view.schema.arrow(), move || Err(external(error.clone())))
 }
 
 /// Positions of the primary key's columns; none if the table has no such key.

@@ -55,7 +55,7 @@ impl StatementCatalog {
         if let Ok(oid) = text.trim().parse::<u32>() {
             return self.relation_by_oid(oid);
         }
-        let name = Name::parse(text)?;
+        let name = Name::parse_in(&self.database, text)?;
         let found = self.named_chunk(&name).or_else(|| self.storage(&name).map(Relation::Table));
         found.ok_or_else(|| name.not_found())
     }

@@ -180,7 +180,7 @@ impl SequenceFunction {
             return Ok(Some(Object::clone(&object)));
         }
         let names = cast(names, &DataType::Utf8)?;
-        let name = Name::parse(names.as_string::<i32>().value(row))?;
+        let name = Name::parse_in(&self.catalog.database, names.as_string::<i32>().value(row))?;
         let object = self.catalog.object(&name).ok_or_else(|| name.not_found())?;
         if !matches!(object.kind, ObjectKind::Sequence(_)) {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", name.name)));

@@ -318,8 +318,8 @@ impl StatementCatalog {
 
     /// All comments by object and column, with the transaction's changes.
     pub fn comments(&self) -> BTreeMap<(u32, ColumnId), &str> {
-        let all = self.view.comments().map(AsRef::as_ref).chain(&self.overlay.comments);
-        let mut all: BTreeMap<_, _> = all.map(|of: &Comment| ((of.object, of.column), of.text.as_str())).collect();
+        let own = self.overlay.comments.iter().map(|of| ((of.object, of.column), of.text.as_str()));
+        let mut all: BTreeMap<_, _> = self.view.comments().chain(own).collect();
         all.retain(|_, text| !text.is_empty());
         all
     }
@@ -346,9 +346,28 @@ impl StatementCatalog {
 
     /// Finds a table to write to; fails if there is none.
     pub fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
-        self.resolve(name).ok_or_else(|| match self.object(name) {
+        let table = self.resolve(name).ok_or_else(|| match self.object(name) {
             Some(_) => SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)),
             None => name.not_found(),
-        })
+        })?;
+        self.check_not_materialized(&table).map(|()| table)
+    }
+
+    pub fn check_not_materialized(&self, table: &Table) -> Result<(), SqlError> {
+        if self.query_of(table.id).is_none() {
+            return Ok(());
+        }
+        Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is a materialized view, not a table", table.name))
+            .with_hint("Use REFRESH, ALTER or DROP MATERIALIZED VIEW."))
+    }
+
+    /// The hidden view that fills a table; `None` unless the table is a materialized view.
+    pub fn query_of(&self, table: TableId) -> Option<&Arc<Object>> {
+        self.overlay.objects_of(&self.view).find(|object| object.materialized().is_some_and(|of| of.table == table))
+    }
+
+    /// False for a materialized view that was last refreshed WITH NO DATA.
+    pub fn is_populated(&self, table: TableId) -> bool {
+        self.query_of(table).and_then(|query| query.materialized()).is_none_or(|of| of.is_populated)
     }
 }

@@ -1,9 +1,12 @@
 //! The statements of the audit log: changes of definitions, roles and privileges, and denied statements. A statement is
-//! logged when it has run, whether its transaction commits or not.
+//! logged when it has run, whether its transaction commits or not. Also the statements that a superuser has asked to
+//! log, by `log_statement` and `log_min_duration_statement`.
 
 use meridian_planner_base::activity::Present;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_syntax::routines::statement::CodeStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use tracing::info;
@@ -17,6 +20,7 @@ impl Session {
     pub(crate) fn audit(&self, statement: &Statement, outcome: &Result<Outcome, SqlError>) {
         let event = match (statement, outcome) {
             (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
+            (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
             (Statement::ComputedCall(call), Ok(_)) => call.function,
             (_, Ok(Outcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
@@ -24,6 +28,62 @@ impl Session {
             _ => return,
         };
         let text = self.present.as_ref().map(Present::query);
-        info!(target: "audit", user = self.user, pid = self.pid, statement = text, "{event}");
+        info!(target: "audit", user = self.user, pid = self.pid, database = self.database, statement = text, "{event}");
+    }
+
+    pub(crate) fn log_statement(&self, statement: &Statement) {
+        let is_wanted = match self.settings().text("log_statement") {
+            "all" => true,
+            "mod" => changes_rows(statement) || changes_definitions(statement),
+            "ddl" => changes_definitions(statement),
+            _ => false,
+        };
+        if let Some(present) = self.present.as_ref().filter(|_| is_wanted) {
+            info!(user = self.user, pid = self.pid, database = self.database, statement = present.query(), "statement");
+        }
+    }
+
+    /// Logs the statement that has just ended, if it was slow. Its time includes the sending of its rows.
+    pub(crate) fn log_duration(&self) {
+        let Ok(least_ms) = self.settings().text("log_min_duration_statement").parse::<u32>() else { return };
+        let Some((present, started_us)) = self.present.as_ref().and_then(|of| Some((of, of.active_since_us()?))) else {
+            return;
+        };
+        let duration_ms = (clock_us() - started_us) / 1000;
+        if duration_ms >= least_ms.into() {
+            let statement = present.query();
+            info!(user = self.user, pid = self.pid, database = self.database, duration_ms, statement, "duration");
+        }
+    }
+}
+
+fn changes_rows(statement: &Statement) -> bool {
+    use Statement::{Change, CopyFrom, Insert, Merge, Steps, Truncate};
+    matches!(statement, Insert(_) | Change(_) | Merge(_) | Steps(_) | Truncate { .. } | CopyFrom(_))
+}
+
+fn changes_definitions(statement: &Statement) -> bool {
+    match statement {
+        Statement::Code(code) => matches!(**code, CodeStatement::Define { .. }),
+        Statement::CreateTable(_)
+        | Statement::CreateTableAs(_)
+        | Statement::CreateMaterialized(_)
+        | Statement::RefreshMaterialized { .. }
+        | Statement::DropTable { .. }
+        | Statement::CreateHypertable(_)
+        | Statement::ChangeSpace(_)
+        | Statement::ComputedCall(_)
+        | Statement::Continuous(_)
+        | Statement::AlterCompression(_)
+        | Statement::AlterTable(_)
+        | Statement::CreateObject(_)
+        | Statement::DropObjects(_)
+        | Statement::AlterObject(_)
+        | Statement::Comment { .. }
+        | Statement::Role(_)
+        | Statement::Database(_)
+        | Statement::CreateExtension { .. }
+        | Statement::DropExtensions { .. } => true,
+        _ => false,
     }
 }

@@ -30,8 +30,8 @@ use meridian_planner_physical::heavy::HeavyThreads;
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_physical::texts::{TEXT_BATCH_ROWS, TURN_BYTES};
-use meridian_proto::NodeId;
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
+use meridian_proto::{DatabaseId, NodeId};
 use meridian_store::Locations;
 use tokio::sync::Semaphore;
 
@@ -69,7 +69,7 @@ pub struct GatewayContext {
     pub(crate) backups: Arc<Runner>,
     pub runtime: Arc<RuntimeEnv>,
     /// Functions, options and rules that all statements start with.
-    pub(crate) base: SessionState,
+    pub(crate) base: Arc<SessionState>,
     /// Context for the execution of plans.
     tasks: Arc<TaskContext>,
     /// Context for plans that store texts, with smaller batches.
@@ -135,7 +135,7 @@ impl GatewayContext {
             node,
             backups: Arc::new(backups),
             runtime,
-            base,
+            base: Arc::new(base),
             tasks,
             text_tasks,
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
@@ -149,6 +149,16 @@ impl GatewayContext {
             queries: Arc::new(AtomicU64::new(1)),
             limited: Arc::default(),
         }))
+    }
+
+    /// The context of one database. Its views of the catalog have only that database, and its commands name only that.
+    #[must_use]
+    pub fn of_database(&self, id: DatabaseId) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: self.cluster.of_database(id),
+            transactions: self.transactions.of_database(id),
+            ..self.clone()
+        })
     }
 
     /// The context that all sessions of a role share. A limit of 0 is none.
@@ -169,7 +179,7 @@ impl GatewayContext {
         let memory_pool = Arc::new(RolePool { role, node: Arc::clone(&self.runtime.memory_pool) });
         let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.runtime) });
         let [tasks, text_tasks] = [&self.tasks, &self.text_tasks].map(|model| {
-            let tasks = TaskContext::from(&self.base).with_session_config(model.session_config().clone());
+            let tasks = TaskContext::from(self.base.as_ref()).with_session_config(model.session_config().clone());
             Arc::new(tasks.with_runtime(Arc::clone(&runtime)))
         });
         Self { runtime, tasks, text_tasks, ..self.clone() }

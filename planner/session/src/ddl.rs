@@ -8,6 +8,7 @@ mod definitions;
 mod domains;
 mod composites;
 mod objects;
+mod materialized;
 mod continuous;
 mod alter_table;
 mod alter_object;
@@ -20,6 +21,10 @@ mod migrate;
 mod dimensions;
 mod compression_settings;
 mod roles;
+mod template;
+mod databases;
+mod extensions;
+mod stored_settings;
 
 use std::sync::Arc;
 

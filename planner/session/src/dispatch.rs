@@ -5,14 +5,13 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_catalog::system::EXTENSION;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION};
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
 use crate::query::columns::{call_columns, computed_columns};
@@ -76,7 +75,17 @@ impl Session {
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
             Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
             Statement::LockTables(lock) => Box::pin(self.lock_tables(lock, cancel)).await,
-            Statement::CreateExtension { name } => self.create_extension(name),
+            Statement::CreateExtension { name, if_not_exists, schema } => {
+                Box::pin(self.create_extension(name, *if_not_exists, schema.as_deref(), cancel)).await
+            }
+            Statement::DropExtensions { names, if_exists } => {
+                Box::pin(self.drop_extensions(names, *if_exists, cancel)).await
+            }
+            Statement::Database(statement) => Box::pin(self.change_databases(statement, cancel)).await,
+            Statement::CreateMaterialized(create) => Box::pin(self.create_materialized(create, cancel)).await,
+            Statement::RefreshMaterialized { name, has_rows } => {
+                Box::pin(self.refresh_materialized(name, *has_rows, cancel)).await
+            }
             Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {
                 if *session {
@@ -161,15 +170,6 @@ impl Session {
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         Ok(Outcome::Done { tag: tag.to_owned() })
-    }
-
-    /// Accepts CREATE EXTENSION for the built-in extensions. Scripts for a new database leave out IF NOT EXISTS.
-    fn create_extension(&mut self, name: &str) -> Result<Outcome, SqlError> {
-        if ![EXTENSION, "timescaledb_toolkit", "plpgsql"].contains(&name) {
-            return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
-        }
-        self.notice("NOTICE", DUPLICATE_OBJECT, format!("extension \"{name}\" already exists, skipping"));
-        Ok(Outcome::Done { tag: "CREATE EXTENSION".to_owned() })
     }
 
     fn discard_all(&mut self) -> Result<Outcome, SqlError> {

@@ -340,6 +340,7 @@ fn key_of_constants(
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
     let mut key = Vec::with_capacity(64);
+    key.extend(environment.database_id.0.to_le_bytes());
     let format = &environment.format;
     push_text(&mut key, format.time_zone.name());
     key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);

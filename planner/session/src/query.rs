@@ -66,6 +66,7 @@ impl Session {
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),
             database: self.database.clone(),
+            database_id: self.database_id(),
             pid: self.pid,
             locks: Arc::clone(&self.gateway.locks),
             sequences: Arc::clone(&self.gateway.sequences),
@@ -372,7 +373,7 @@ impl Session {
             cancellable(cancel, survey_tables(plan)).await?;
         }
         let base = &self.gateway.base;
-        cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await
+        cancellable(cancel, base.query_planner().create_physical_plan(plan, &**base)).await
     }
 
     /// The physical plan with its fragments. Its joins do not watch `cancel` yet.

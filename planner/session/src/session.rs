@@ -22,11 +22,13 @@ use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
 use meridian_planner_catalog::actor::Actor;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
+use meridian_planner_syntax::current_database::within_database;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_proto::database::Database;
 use meridian_proto::sqlstate::{DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION};
-use meridian_proto::{CatalogVersion, SqlType};
+use meridian_proto::{CatalogVersion, DatabaseId, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
@@ -62,7 +64,10 @@ pub struct Prepared {
 }
 
 pub struct Session {
+    /// The context of the session's database.
     pub(crate) gateway: Arc<GatewayContext>,
+    /// The context of the session's role. Its limit on memory is shared as long as a session holds it.
+    _shared: Option<Arc<GatewayContext>>,
     pub(crate) user: String,
     pub(crate) database: String,
     pub(crate) pid: i32,
@@ -92,7 +97,7 @@ impl Session {
     pub fn new(
         gateway: Arc<GatewayContext>,
         user: String,
-        database: String,
+        database: &Database,
         startup: Vec<(String, String)>,
     ) -> Result<Self, SqlError> {
         let ours = |(name, _): &(String, String)| {
@@ -105,9 +110,10 @@ impl Session {
         if settings.number(ROLE_MEMORY) != memory_kib {
             settings.describe(ROLE_MEMORY, memory_kib.to_string());
         }
-        let (gateway, settings) = (gateway.of_role(&user, memory_kib), Arc::new(Mutex::new(settings)));
+        let shared = gateway.of_role(&user, memory_kib);
+        let (gateway, settings) = (shared.of_database(database.id), Arc::new(Mutex::new(settings)));
         let pid = gateway.table_locks.unlisted_pid();
-        Ok(Self { pid, ..Self::with_settings(gateway, user, database, settings) })
+        Ok(Self { pid, _shared: Some(shared), ..Self::with_settings(gateway, user, database.name.clone(), settings) })
     }
 
     pub(crate) fn with_settings(
@@ -119,6 +125,7 @@ impl Session {
         Self {
             code: Code::new(&gateway),
             gateway,
+            _shared: None,
             user,
             database,
             pid: 0,
@@ -138,16 +145,17 @@ impl Session {
         }
     }
 
-    /// The client's role is no superuser, which the client is told.
-    pub fn begin_limited(&mut self) {
-        self.settings().begin_limited();
+    /// The client's role is no superuser, which the client is told. `stored` are the settings of its role and database.
+    pub fn begin_limited(&mut self, stored: &[(String, String)]) -> Result<(), SqlError> {
+        self.settings().begin_limited(stored)
     }
 
     /// Sets the session's process number, which `pg_backend_pid()` returns, and lists the session as active.
     pub fn identify(&mut self, pid: i32, peer: SocketAddr) {
         self.pid = pid;
         let activity = &self.gateway.activity;
-        self.present = Some(activity.enter(pid, &self.user, Some(peer), &self.settings, clock_us()));
+        self.present =
+            Some(activity.enter(pid, &self.user, self.database_id(), Some(peer), &self.settings, clock_us()));
     }
 
     /// Lets other sessions signal this one.
@@ -170,6 +178,7 @@ impl Session {
 
     /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
     pub fn begin_statement(&self, query: Option<&str>) {
+        self.log_duration();
         if let Some(present) = &self.present {
             present.begin(query, clock_us());
         }
@@ -183,6 +192,11 @@ impl Session {
     #[must_use]
     pub fn database(&self) -> &str {
         &self.database
+    }
+
+    #[must_use]
+    pub fn database_id(&self) -> DatabaseId {
+        self.gateway.cluster.meta.database()
     }
 
     pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
@@ -199,7 +213,7 @@ impl Session {
         {
             return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
         }
-        parse(sql)
+        within_database(&self.database, || parse(sql))
     }
 
     /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
@@ -250,6 +264,7 @@ impl Session {
             self.gateway.locks.end(self.pid, true);
         }
         self.audit(statement, &outcome);
+        self.log_statement(statement);
         outcome
     }
 
@@ -273,6 +288,7 @@ impl Session {
         let found = self.prepared.get(name).map(|(prepared, _)| prepared.clone());
         found.ok_or_else(|| {
             SqlError::new(INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"))
+                .with_routine("FetchPreparedStatement")
         })
     }
 
@@ -335,6 +351,7 @@ impl Session {
     /// Ends the session. An open transaction is aborted.
     pub fn close(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            self.log_duration();
             self.copy = None;
             self.rollback().await;
             self.gateway.locks.end(self.pid, false);
@@ -346,6 +363,7 @@ impl Session {
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
     /// that a transaction holds, such as its advisory locks.
     pub fn rest(&mut self) {
+        self.log_duration();
         let open = self.transaction.as_ref().filter(|open| open.is_block());
         if let Some(present) = &self.present {
             present.rest(

@@ -60,7 +60,7 @@ pub(crate) fn is_role(name: &str) -> bool {
     ["role", "session_authorization"].iter().any(|role| name.eq_ignore_ascii_case(role))
 }
 
-fn apply(settings: &mut Settings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
+pub(crate) fn apply(settings: &mut Settings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
     match value {
         SetValue::Default => settings.reset(name, local),
         // Only a list of names keeps the quotes of its identifiers.

@@ -19,7 +19,7 @@ use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::session::{Session, meta_deadline};
 use meridian_proto::command::{Command, JobFailure};
 use meridian_proto::job::{Job, Lease};
-use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_CATALOG_NAME, QUERY_CANCELED, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, Refusal, TimeUs};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -28,8 +28,6 @@ use tracing::{debug, info, warn};
 
 /// Wait before a call to the meta group is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Database of the sessions. There is only one.
-const DATABASE: &str = "meridian";
 
 /// Runs jobs until `closing` is canceled. Runs that are under way then are dropped, and run again elsewhere.
 pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken) {
@@ -93,13 +91,18 @@ async fn run_job(context: Arc<GatewayContext>, job: Arc<Job>, lost: Cancellation
 }
 
 async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationToken) -> Result<(), SqlError> {
-    let view = context.cluster.catalog.current();
+    let whole = context.cluster.catalog.current();
+    // The backup policy outlives the database in which it was added.
+    let database = whole.database(job.database).or_else(|| whole.databases().next().filter(|_| job.is_backup_policy()));
+    let database =
+        database.ok_or_else(|| SqlError::new(INVALID_CATALOG_NAME, "the database of the job was dropped"))?;
+    let view = whole.of_database(database.id);
     let owner =
         role_name(&view, job.action.as_ref().map_or_else(|| view.access(job.table.0).owner, |action| action.owner));
     let owner = owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the job does not exist"))?;
     let (statement, name) = call_of(job, &view);
     let settings = vec![("application_name".to_owned(), name)];
-    let mut session = Session::new(Arc::clone(context), owner, DATABASE.to_owned(), settings)?;
+    let mut session = Session::new(Arc::clone(context), owner, database, settings)?;
     let cancel = CancellationToken::new();
     let longest = u64::try_from(length_us(job.schedule.runtime_max)).ok().filter(|us| *us > 0);
     let supervision = Supervision::begin(cancel.clone(), longest.map(Duration::from_micros), session.memory_pool());

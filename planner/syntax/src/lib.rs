@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod walk;
+pub mod current_database;
 pub mod tokens;
 mod dialect;
 pub mod spellings;

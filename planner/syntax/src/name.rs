@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
 
+use crate::current_database::{check_database, within_database};
 use crate::tokens::{Cursor, tokenize};
 
 /// The name by which a session calls its own temporary schema.
@@ -22,9 +23,15 @@ impl Name {
         let invalid = || SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\""));
         let tokens = tokenize(text).map_err(|_| invalid())?;
         let mut cursor = Cursor::new(text, &tokens);
-        let (schema, name) = cursor.qualified().map_err(|_| invalid())?;
+        let (schema, name) =
+            cursor.qualified().map_err(|error| if error.sqlstate == SYNTAX_ERROR { invalid() } else { error })?;
         cursor.expect_end().map_err(|_| invalid())?;
         Ok(Self { schema, name })
+    }
+
+    /// Like [`Self::parse`], for a name that a client of this database has written.
+    pub fn parse_in(database: &str, text: &str) -> Result<Self, SqlError> {
+        within_database(database, || Self::parse(text))
     }
 
     pub fn not_found(&self) -> SqlError {
@@ -43,7 +50,9 @@ pub fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
     match parts.as_deref() {
         Some([table]) => Ok(Name { schema: None, name: table.clone() }),
         Some([schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
-        Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
+        Some([database, schema, table]) => {
+            check_database(database).map(|()| Name { schema: Some(schema.clone()), name: table.clone() })
+        }
         _ => Err(SqlError::new(SYNTAX_ERROR, format!("improper qualified name (too many dotted names): {name}"))),
     }
 }

@@ -13,6 +13,7 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use crate::calls::procedure_call;
+use crate::current_database::written_databases;
 use crate::dialect::Postgres;
 use crate::name::{Name, identifier, object_name};
 use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
@@ -29,12 +30,12 @@ use crate::statements::definitions::{alter_object, changes_owner, comment_on, cr
 use crate::statements::discard::{discard, unlisten};
 use crate::statements::domains::create_domain;
 use crate::statements::explain::ExplainOptions;
-use crate::statements::extensions::create_extension;
+use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::hypertable::find_call;
 use crate::statements::lock_table::lock;
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
-use crate::statements::{alter_table, create_table, roles, sequences, update_delete, writes};
+use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::offset_of;
 use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
 use crate::trees::{parse_query, parse_query_text, parse_sql, parser_error};
@@ -80,7 +81,7 @@ fn is_dumped_rule(cursor: &Cursor) -> bool {
 
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan]) -> Result<Statement, SqlError> {
     checkpoint();
-    refused(parse_statement(&mut Cursor::new(text, tokens)))
+    refused(parse_statement(&mut Cursor::new(text, &tuning::without_index_tablespaces(tokens))))
 }
 
 fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -95,6 +96,11 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
+        "create" | "alter" | "drop" if cursor.is_word_at(1, "database") => databases::database(cursor, &word),
+        "drop" if cursor.is_word_at(1, "extension") => drop_extensions(cursor),
+        "create" | "alter" | "drop" | "checkpoint" if let Some(tag) = tuning::tag_of_idle(cursor) => {
+            Ok(Statement::Nothing { tag })
+        }
         "create" | "alter" | "drop" | "refresh" if is_about_aggregate(cursor) => materialized_view(cursor, &word),
         // Data nodes place their files themselves.
         "create" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "CREATE TABLESPACE" }),
@@ -155,10 +161,7 @@ fn is_role_at(cursor: &Cursor, place: usize) -> bool {
 
 /// Whether ALTER is about privileges, or about an object that only its owner can be changed of.
 fn has_owner(cursor: &Cursor) -> bool {
-    ["default", "view", "sequence", "schema", "database"]
-        .iter()
-        .chain(&ROUTINE_WORDS)
-        .any(|word| cursor.is_word_at(1, word))
+    ["default", "view", "sequence", "schema"].iter().chain(&ROUTINE_WORDS).any(|word| cursor.is_word_at(1, word))
 }
 
 fn dropped(cursor: &Cursor) -> Option<Dropped> {
@@ -188,7 +191,7 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     match word {
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
-        "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
+        "load" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
 }
@@ -218,6 +221,10 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if writes::writes_or_locks(&query) {
         return writes::with_steps(ast::Statement::Query(query));
+    }
+    // A query with a cached plan is not parsed, so nothing would refuse this one in another database.
+    if !written_databases(&*query, cursor.rest()).is_empty() {
+        return Ok(Statement::Query(Query::of_tree(query.into())));
     }
     let text = match cursor.rest() {
         [first, .., last] => slice(cursor.text, first, last),
@@ -278,9 +285,7 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     };
     match parse_sql(text, cursor.rest())? {
         ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
-        ast::Statement::CreateView(view) if view.materialized => {
-            Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported"))
-        }
+        ast::Statement::CreateView(view) if view.materialized => Err(syntax_error(text, cursor.rest().get(1))),
 
         ast::Statement::CreateView(view) => {
             let columns = view.columns.iter().map(|column| identifier(&column.name)).collect();
@@ -432,7 +437,7 @@ fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
 
 /// A parameter's name in lower case. Names of several words, such as TIME ZONE, are translated to the parameter's real
 /// name.
-fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
     if cursor.eat_words(&["time", "zone"]) {
         return Ok("timezone".to_owned());
     }
@@ -449,7 +454,7 @@ fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
     Ok(name)
 }
 
-fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat_words(&["session", "characteristics", "as", "transaction"]) {
         let modes = transaction_modes(cursor)?;
         if modes.as_of.is_some() {
@@ -503,7 +508,7 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// `TO value` or `= value`.
-pub(crate) fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
+fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
     if !cursor.eat(&Token::Eq) {
         cursor.expect_word("to")?;
     }

@@ -20,6 +20,7 @@ use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
 use crate::statements::constraints::ConstraintSpec;
 use crate::statements::continuous::ContinuousStatement;
+use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
 use crate::statements::insert_values::Values;
 use crate::statements::locking::LockingQuery;
@@ -55,6 +56,12 @@ pub enum Statement {
     CopyTo(Arc<CopyTo>),
     CreateTable(Arc<CreateTable>),
     CreateTableAs(Arc<CreateTableAs>),
+    /// CREATE MATERIALIZED VIEW, other than of a continuous aggregate.
+    CreateMaterialized(Arc<CreateTableAs>),
+    RefreshMaterialized {
+        name: Name,
+        has_rows: bool,
+    },
     DropTable {
         names: Vec<Name>,
         if_exists: bool,
@@ -79,6 +86,7 @@ pub enum Statement {
     },
     /// Roles, owners and privileges.
     Role(Arc<RoleStatement>),
+    Database(Arc<DatabaseStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
     Call(Arc<ast::Query>),
     /// DO, CALL of a user's procedure, and definitions of routines and triggers.
@@ -145,6 +153,12 @@ pub enum Statement {
     LockTables(LockTables),
     CreateExtension {
         name: String,
+        if_not_exists: bool,
+        schema: Option<String>,
+    },
+    DropExtensions {
+        names: Vec<String>,
+        if_exists: bool,
     },
     Declare(Arc<Declare>),
     Fetch {
@@ -348,6 +362,8 @@ pub struct AlterObject {
 pub enum ObjectChange {
     Rename(String),
     Own(RoleSpec),
+    /// Storage parameters or the tablespace of an index, which have no effect.
+    Tune,
     Sequence(SequenceChange),
     /// A change of a domain, as one of its column. VALIDATE CONSTRAINT has no action.
     Domain(Vec<TableAction>),
@@ -369,6 +385,8 @@ pub enum Commented {
     Object(Dropped, Name),
     Column(Name, String),
     Constraint(Name, String),
+    Materialized(Name),
+    Database(String),
 }
 
 /// CREATE VIEW, SEQUENCE or SCHEMA.

@@ -2,6 +2,8 @@
 
 pub mod explain;
 pub mod roles;
+pub mod databases;
+pub(crate) mod tuning;
 pub mod sequences;
 pub mod columns;
 pub mod alter_table;

@@ -1,6 +1,7 @@
 //! Tokens of a statement's text. They are split into statements, and parsed by hand where sqlparser does not know a
 //! form. Errors name a token's position in the text.
 
+use crate::current_database::check_database;
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::Word;
 use datafusion::sql::sqlparser::tokenizer::{
@@ -375,7 +376,8 @@ impl<'a> Cursor<'a> {
             return Ok((None, first));
         }
         let second = self.identifier()?;
-        if first == "meridian" && self.eat(&Token::Period) {
+        if self.eat(&Token::Period) {
+            check_database(&first)?;
             return Ok((Some(second), self.identifier()?));
         }
         Ok((Some(first), second))

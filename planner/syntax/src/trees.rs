@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
+use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
@@ -52,6 +53,7 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
         return Err(error_at(text, tokens, token.unwrap_or(&next)));
     }
     restore_wildcards(&mut statement, tokens);
+    written_databases(&statement, tokens).iter().try_for_each(|database| check_database(database))?;
     Ok(statement)
 }
 

@@ -7,7 +7,8 @@ use crate::catalog::{
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
-    CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, JobId, NodeId, RoleId, SchemaVersion, Slot, TableId,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, RoleId, SchemaVersion,
+    Slot, TableId,
 };
 use crate::modifier::Modifier;
 use crate::schema::{Column, TableSchema};
@@ -211,6 +212,8 @@ impl From<Table> for wire::Table {
             constraints: into_all(table.constraints),
             last_column: table.last_column.0.into(),
             generated: into_all(table.generated),
+            database: table.database.wire(),
+            skips_foreign_keys: table.skips_foreign_keys,
         }
     }
 }
@@ -237,6 +240,8 @@ impl TryFrom<wire::Table> for Table {
             created: CatalogVersion(wire.created),
             constraints: convert_all(wire.constraints)?,
             generated: convert_all(wire.generated)?,
+            database: DatabaseId::of_wire(wire.database),
+            skips_foreign_keys: wire.skips_foreign_keys,
         })
     }
 }
@@ -471,6 +476,7 @@ impl From<CatalogObject> for wire::CatalogObject {
             CatalogObject::Workspace(workspace) => Wire::Workspace(workspace.into()),
             CatalogObject::Comment(comment) => Wire::Comment(comment.into()),
             CatalogObject::Job(job) => Wire::Job(job.into()),
+            CatalogObject::Database(database) => Wire::Database(database.into()),
         };
         Self { catalog_object: Some(catalog_object) }
     }
@@ -493,6 +499,7 @@ impl TryFrom<wire::CatalogObject> for CatalogObject {
             Wire::Workspace(workspace) => Self::Workspace(workspace.try_into()?),
             Wire::Comment(comment) => Self::Comment(comment.try_into()?),
             Wire::Job(job) => Self::Job(job.try_into()?),
+            Wire::Database(database) => Self::Database(database.into()),
         })
     }
 }
@@ -514,6 +521,7 @@ impl From<CatalogObjectKey> for wire::CatalogObjectKey {
                 Wire::Comment(wire::Comment { object, column: column.0.into(), text: String::new() })
             }
             CatalogObjectKey::Job(job) => Wire::Job(job.0),
+            CatalogObjectKey::Database(id) => Wire::Database(id.wire()),
         };
         Self { key: Some(key) }
     }
@@ -535,6 +543,7 @@ impl TryFrom<wire::CatalogObjectKey> for CatalogObjectKey {
             Wire::Workspace(oid) => Self::Workspace(oid),
             Wire::Comment(key) => Self::Comment(key.object, ColumnId(narrow(key.column, "column id")?)),
             Wire::Job(job) => Self::Job(JobId(job)),
+            Wire::Database(id) => Self::Database(DatabaseId::of_wire(id)),
             Wire::Object(oid) => Self::Object(oid),
         })
     }
@@ -586,7 +595,13 @@ mod tests {
     use crate::object::{Object, ObjectKind, Sequence, View};
 
     fn object(kind: ObjectKind) -> CatalogObject {
-        CatalogObject::Object(Object { oid: 16_500, namespace: "public".into(), name: "o".into(), kind })
+        CatalogObject::Object(Object {
+            oid: 16_500,
+            database: DatabaseId(16_400),
+            namespace: "public".into(),
+            name: "o".into(),
+            kind,
+        })
     }
 
     fn constraints() -> Vec<Constraint> {
@@ -622,6 +637,8 @@ mod tests {
         };
         Table {
             id: TableId(16_390),
+            database: DatabaseId(16_385),
+            skips_foreign_keys: true,
             namespace: "public".into(),
             name: "weather".into(),
             schema: TableSchema {
@@ -718,6 +735,7 @@ mod tests {
                 columns: vec!["a".into()],
                 types: vec![SqlType::Int4],
                 continuous: None,
+                materialized: Some(crate::object::Materialized { table: TableId(16_390), is_populated: true }),
             })),
             object(ObjectKind::Sequence(Sequence { next: None, ..Sequence::default() })),
             object(ObjectKind::Sequence(Sequence {

@@ -6,7 +6,8 @@ use super::{ConvertError, convert_all, into_all, narrow, required};
 use crate::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
 use crate::ids::{
-    ChunkId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark, TableId, Ts,
+    ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark,
+    TableId, Ts,
 };
 use crate::object::SequenceRange;
 use crate::replicas::LogEnd;
@@ -274,6 +275,13 @@ impl From<Command> for wire::Command {
             Command::Workspace { oid, step } => Wire::Workspace(wire::WorkspaceStep { oid, step: Some(step.into()) }),
             Command::AllocateOids { count } => Wire::AllocateOids(count),
             Command::SetComment(comment) => Wire::SetComment(comment.into()),
+            Command::CreateDatabase { database, owner, template } => Wire::CreateDatabase(wire::CreateDatabase {
+                database: Some((*database).into()),
+                owner: owner.0,
+                template: template.wire(),
+            }),
+            Command::AlterDatabase(database) => Wire::AlterDatabase((*database).into()),
+            Command::DropDatabase(id) => Wire::DropDatabase(id.wire()),
             Command::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
             Command::CreateJob(job) => Wire::CreateJob((*job).into()),
             Command::AlterJob(alter) => Wire::AlterJob((*alter).into()),
@@ -370,6 +378,13 @@ impl TryFrom<wire::Command> for Command {
             }
             Wire::AllocateOids(count) => Self::AllocateOids { count },
             Wire::SetComment(comment) => Self::SetComment(comment.try_into()?),
+            Wire::CreateDatabase(create) => Self::CreateDatabase {
+                database: Box::new(required(create.database, "database")?.into()),
+                owner: RoleId(create.owner),
+                template: DatabaseId::of_wire(create.template),
+            },
+            Wire::AlterDatabase(database) => Self::AlterDatabase(Box::new(database.into())),
+            Wire::DropDatabase(id) => Self::DropDatabase(DatabaseId::of_wire(id)),
             Wire::AllocateJob(_) => Self::AllocateJob,
             Wire::CreateJob(job) => Self::CreateJob(Box::new(job.try_into()?)),
             Wire::AlterJob(alter) => Self::AlterJob(Box::new(alter.try_into()?)),

@@ -4,7 +4,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 
 use super::{ConvertError, convert_all, into_all, required};
 use crate::command::{AlterJob, ChangeDimensions, DimensionChange, JobFailure};
-use crate::ids::{ChunkId, Epoch, Incarnation, JobId, NodeId, RoleId, TableId};
+use crate::ids::{ChunkId, DatabaseId, Epoch, Incarnation, JobId, NodeId, RoleId, TableId};
 use crate::job::{Action, Job, JobError, JobHistory, Lease, Schedule};
 use crate::time::TimeUs;
 use crate::wire;
@@ -62,6 +62,7 @@ impl From<Job> for wire::Job {
             action: job.action.map(Into::into),
             name: job.name,
             is_further: job.is_further,
+            database: job.database.wire(),
         }
     }
 }
@@ -81,6 +82,7 @@ impl TryFrom<wire::Job> for Job {
             action: wire.action.map(Into::into),
             name: wire.name,
             is_further: wire.is_further,
+            database: DatabaseId::of_wire(wire.database),
         })
     }
 }
@@ -261,6 +263,7 @@ mod tests {
             action: Some(Action { owner: RoleId(7), check: Some("public.check".to_owned()) }),
             id: JobId(1000),
             procedure: "policy_retention".into(),
+            database: DatabaseId::POSTGRES,
             table: TableId(16_384),
             config: "{}".into(),
             schedule,

@@ -1,9 +1,9 @@
 //! Objects of SQL schemas.
 
 use super::{ConvertError, error, narrow, required};
-use crate::ids::{ColumnId, TableId};
-use crate::object::Domain;
+use crate::ids::{ColumnId, DatabaseId, TableId};
 use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View};
+use crate::object::{Domain, Materialized};
 use crate::types::SqlType;
 use crate::wire;
 
@@ -27,7 +27,13 @@ impl From<Object> for wire::Object {
             }
             ObjectKind::Trigger(trigger) => Wire::Trigger(trigger.into()),
         };
-        Self { oid: object.oid, namespace: object.namespace, name: object.name, kind: Some(kind) }
+        Self {
+            oid: object.oid,
+            database: object.database.wire(),
+            namespace: object.namespace,
+            name: object.name,
+            kind: Some(kind),
+        }
     }
 }
 
@@ -53,14 +59,23 @@ impl TryFrom<wire::Object> for Object {
             }
             Wire::Trigger(trigger) => ObjectKind::Trigger(trigger.into()),
         };
-        Ok(Self { oid: wire.oid, namespace: wire.namespace, name: wire.name, kind })
+        Ok(Self {
+            oid: wire.oid,
+            database: DatabaseId::of_wire(wire.database),
+            namespace: wire.namespace,
+            name: wire.name,
+            kind,
+        })
     }
 }
 
 impl From<View> for wire::View {
     fn from(view: View) -> Self {
         let types = view.types.iter().map(SqlType::stored_name).collect();
-        Self { query: view.query, columns: view.columns, types, continuous: view.continuous.map(|of| (*of).into()) }
+        let continuous = view.continuous.map(|of| (*of).into());
+        let materialized =
+            view.materialized.map(|of| wire::Materialized { table: of.table.0, is_populated: of.is_populated });
+        Self { query: view.query, columns: view.columns, types, continuous, materialized }
     }
 }
 
@@ -77,7 +92,9 @@ impl TryFrom<wire::View> for View {
             return error("a view's columns and their types are not as many");
         }
         let continuous = wire.continuous.map(TryInto::try_into).transpose()?.map(Box::new);
-        Ok(Self { query: wire.query, columns: wire.columns, types, continuous })
+        let materialized =
+            wire.materialized.map(|of| Materialized { table: TableId(of.table), is_populated: of.is_populated });
+        Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized })
     }
 }
 

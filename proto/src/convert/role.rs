@@ -2,7 +2,7 @@
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::Setting;
-use crate::ids::RoleId;
+use crate::ids::{DatabaseId, RoleId};
 use crate::role::{Access, AccessChange, DefaultGrant, Grant, Membership, ObjectClass, ObjectName, Privileges, Role};
 use crate::time::TimeUs;
 use crate::wire;
@@ -91,7 +91,8 @@ impl From<DefaultGrant> for wire::DefaultGrant {
             ObjectClass::Database => wire::ObjectClass::Database,
             ObjectClass::Routine => wire::ObjectClass::Routine,
         };
-        Self { namespace: default.namespace, class: class.into(), grant: Some(default.grant.into()) }
+        let database = default.database.wire();
+        Self { database, namespace: default.namespace, class: class.into(), grant: Some(default.grant.into()) }
     }
 }
 
@@ -107,7 +108,8 @@ impl TryFrom<wire::DefaultGrant> for DefaultGrant {
             wire::ObjectClass::Routine => ObjectClass::Routine,
             wire::ObjectClass::Unspecified => return error("default privileges of no class"),
         };
-        Ok(Self { namespace: wire.namespace, class, grant: required(wire.grant, "grant")?.try_into()? })
+        let database = DatabaseId::of_wire(wire.database);
+        Ok(Self { database, namespace: wire.namespace, class, grant: required(wire.grant, "grant")?.try_into()? })
     }
 }
 
@@ -127,10 +129,10 @@ impl TryFrom<wire::Access> for Access {
 
 pub(super) fn change_access(object: ObjectName, change: AccessChange) -> wire::ChangeAccess {
     use wire::change_access::Change as Wire;
-    let (namespace, name) = match object {
-        ObjectName::Relation { namespace, name } => (namespace, name),
-        ObjectName::Schema(name) => (name, String::new()),
-        ObjectName::Database => (String::new(), String::new()),
+    let (namespace, name, database) = match object {
+        ObjectName::Relation { namespace, name } => (namespace, name, 0),
+        ObjectName::Schema(name) => (name, String::new(), 0),
+        ObjectName::Database(id) => (String::new(), String::new(), id.wire()),
     };
     let change = match change {
         AccessChange::Own(owner) => Wire::Owner(owner.0),
@@ -138,14 +140,14 @@ pub(super) fn change_access(object: ObjectName, change: AccessChange) -> wire::C
         AccessChange::Revoke { grant, options_only: false } => Wire::Revoke(grant.into()),
         AccessChange::Revoke { grant, options_only: true } => Wire::RevokeOptions(grant.into()),
     };
-    wire::ChangeAccess { object: Some(wire::ObjectName { name, namespace }), change: Some(change) }
+    wire::ChangeAccess { object: Some(wire::ObjectName { name, namespace, database }), change: Some(change) }
 }
 
 pub(super) fn read_change(wire: wire::ChangeAccess) -> Result<(ObjectName, AccessChange), ConvertError> {
     use wire::change_access::Change as Wire;
-    let wire::ObjectName { name, namespace } = required(wire.object, "object")?;
+    let wire::ObjectName { name, namespace, database } = required(wire.object, "object")?;
     let object = match (namespace.is_empty(), name.is_empty()) {
-        (true, true) => ObjectName::Database,
+        (true, true) => ObjectName::Database(DatabaseId::of_wire(database)),
         (false, true) => ObjectName::Schema(namespace),
         (false, false) => ObjectName::Relation { namespace, name },
         (true, false) => return error("a relation without a schema"),
@@ -172,14 +174,19 @@ mod tests {
             valid_until: Some(TimeUs(5)),
             member_of: vec![Membership { role: RoleId(9), is_admin: true }],
             settings: vec![("a".to_owned(), "b".to_owned())],
-            defaults: vec![DefaultGrant { namespace: None, class: ObjectClass::Sequence, grant }],
+            defaults: vec![DefaultGrant {
+                database: DatabaseId::POSTGRES,
+                namespace: None,
+                class: ObjectClass::Sequence,
+                grant,
+            }],
             ..Role::bootstrap()
         };
         assert_eq!(Role::try_from(wire::Role::from(role.clone())).unwrap(), role);
         let access = Access { object: 5, owner: RoleId(7), grants: vec![grant] };
         assert_eq!(Access::try_from(wire::Access::from(access.clone())).unwrap(), access);
         let objects = [
-            ObjectName::Database,
+            ObjectName::Database(DatabaseId(16_400)),
             ObjectName::Schema("s".to_owned()),
             ObjectName::Relation { namespace: "s".to_owned(), name: "t".to_owned() },
         ];

@@ -1,7 +1,7 @@
 //! Workspaces and their steps.
 
 use super::{ConvertError, convert_all, into_all, required};
-use crate::ids::{CatalogVersion, ChunkId, Incarnation, NodeId, TableId, Ts};
+use crate::ids::{CatalogVersion, ChunkId, DatabaseId, Incarnation, NodeId, TableId, Ts};
 use crate::table_lock::{LockMode, TableLock};
 use crate::wire;
 use crate::wire::workspace_step::Step;
@@ -11,6 +11,7 @@ impl From<Workspace> for wire::Workspace {
     fn from(workspace: Workspace) -> Self {
         Self {
             oid: workspace.oid,
+            database: workspace.database.wire(),
             node: workspace.node.0,
             incarnation: workspace.incarnation.0,
             claims: into_all(workspace.claims),
@@ -29,6 +30,7 @@ impl TryFrom<wire::Workspace> for Workspace {
     fn try_from(wire: wire::Workspace) -> Result<Self, ConvertError> {
         Ok(Self {
             oid: wire.oid,
+            database: DatabaseId::of_wire(wire.database),
             node: NodeId(wire.node),
             incarnation: Incarnation(wire.incarnation),
             claims: convert_all(wire.claims)?,

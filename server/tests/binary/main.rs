@@ -23,6 +23,7 @@ mod copies;
 mod copy;
 mod crash;
 mod damage;
+mod databases;
 mod dead_node;
 mod demo;
 mod dialect_functions;

@@ -30,7 +30,8 @@ pub struct OwnWorkspace {
 
 impl Transactions {
     pub async fn open_workspace(&self, node: NodeId) -> Result<OwnWorkspace, Refusal> {
-        match self.0.cluster.meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(not_applied)? {
+        let meta = self.inner.cluster.meta.of_database(self.scope.unwrap_or_default());
+        match meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(not_applied)? {
             (Reply::Oid(oid), opened) => Ok(OwnWorkspace { transactions: self.clone(), oid, opened, is_closed: false }),
             _ => Err(Refusal::Protocol("a workspace without OID".to_owned())),
         }
@@ -38,21 +39,21 @@ impl Transactions {
 
     /// A snapshot and a view that agree on every transaction with DDL: both contain it, or neither does (R1, R2).
     pub async fn snapshot(&self, deadline: Instant) -> Result<(Ts, CatalogVersion, Arc<CatalogView>), Refusal> {
-        let cluster = &self.0.cluster;
+        let cluster = &self.inner.cluster;
         loop {
             let before = cluster.catalog.current();
             let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
             let view = cluster.catalog.wait_for(version, deadline).await?;
             let is_ahead = view.version() > version && !view.has_definitions_of(&before);
-            if !is_ahead && !self.0.apply_decided(&view, snapshot).await? {
-                return Ok((snapshot, version, view));
+            if !is_ahead && !self.inner.apply_decided(&view, snapshot).await? {
+                return Ok((snapshot, version, self.scope.map(|id| view.of_database(id)).unwrap_or(view)));
             }
         }
     }
 
     /// Ends a workspace as its transaction ended. An undecided transaction is aborted.
     pub async fn end_workspace(&self, oid: u32) -> Result<(), Refusal> {
-        let inner = &self.0;
+        let inner = &self.inner;
         let (_, version) = inner.cluster.meta.timestamp(deadline()).await?;
         let view = inner.cluster.catalog.wait_for(version, deadline()).await?;
         let Some(workspace) = view.workspace(oid) else { return Ok(()) };
@@ -90,7 +91,7 @@ impl OwnWorkspace {
     /// Whether this node's newest view shows that the workspace was ended, since the node counted as dead.
     #[must_use]
     pub fn is_taken(&self) -> bool {
-        let view = self.transactions.0.cluster.catalog.current();
+        let view = self.transactions.inner.cluster.catalog.current();
         view.version() >= self.opened && view.workspace(self.oid).is_none()
     }
 

@@ -100,8 +100,13 @@ fn definitions_and_dropped_chunks_are_alterations_but_new_chunks_and_placement_a
 #[test]
 fn a_sequence_is_not_altered_by_a_new_position() {
     let mut lab = Lab::new(1);
-    let sequence =
-        |oid, of| Object { oid, namespace: "public".into(), name: "s".into(), kind: ObjectKind::Sequence(of) };
+    let sequence = |oid, of| Object {
+        oid,
+        database: meridian_proto::DatabaseId::default(),
+        namespace: "public".into(),
+        name: "s".into(),
+        kind: ObjectKind::Sequence(of),
+    };
     let object = sequence(0, Sequence::default());
     assert!(alters(&mut lab, Command::CreateObject { object, replaces: false, if_not_exists: false }));
     let oid = lab.catalog.counters.oid;

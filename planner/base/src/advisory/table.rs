@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn only_the_latest_request_of_a_circle_gives_up() {
         let mode = Mode { is_shared: false, of_transaction: false };
-        let request = |pid, number, asked_us| Request { pid, key: Key { number, is_pair: false }, mode, asked_us };
+        let request = |pid, number, asked_us| Request { pid, key: Key { number, ..Key::default() }, mode, asked_us };
         let held = [1, 2, 3].map(|pid| request(pid, pid.into(), 0).listed(AdvisoryState::Granted));
         let waits = [request(1, 2, 10), request(2, 3, 30), request(3, 1, 20), request(4, 1, 40)];
         let all = [&held[..], &waits.map(|wait| wait.listed(AdvisoryState::Waiting))].concat();

@@ -1,6 +1,7 @@
 //! The rows of `pg_settings`.
 
-use super::{BY_NAME, DEFINITIONS, Definition, Kind, Settings, Unit};
+use super::inert::INERT;
+use super::{BY_NAME, Definition, Kind, OF_SUPERUSERS, Settings, Unit, all_definitions};
 
 /// A row of `pg_settings`. Values are in the parameter's own unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,7 +10,9 @@ pub struct Listed {
     pub value: String,
     pub unit: Option<&'static str>,
     pub about: &'static str,
-    /// `user` for a parameter that SET can change, `internal` for a fixed one.
+    /// False for a parameter that is accepted and ignored.
+    pub has_effect: bool,
+    /// `user` or `superuser` for a parameter that SET can change, `internal` for a fixed one.
     pub context: &'static str,
     pub kind: &'static str,
     /// Source of the current value.
@@ -23,7 +26,7 @@ pub struct Listed {
 
 impl Settings {
     pub fn listed(&self) -> Vec<Listed> {
-        let mut listed: Vec<_> = DEFINITIONS.iter().map(|definition| self.list(definition)).collect();
+        let mut listed: Vec<_> = all_definitions().map(|definition| self.list(definition)).collect();
         listed.sort_by_key(|setting| setting.name.to_ascii_lowercase());
         listed
     }
@@ -41,7 +44,12 @@ impl Settings {
             value: self.raw(&key).to_owned(),
             unit: definition.kind.unit(),
             about: definition.about,
-            context: if definition.kind == Kind::Fixed { "internal" } else { "user" },
+            has_effect: INERT.iter().all(|inert| inert.name != definition.name),
+            context: match definition.kind {
+                Kind::Fixed => "internal",
+                _ if OF_SUPERUSERS.contains(&definition.name) => "superuser",
+                _ => "user",
+            },
             kind: definition.kind.name(),
             source,
             limits: definition.kind.limits(),

@@ -1,19 +1,17 @@
 //! Rows of `pg_catalog` that depend on the statement: its tables, its user, its database.
 
 use meridian_proto::constraint::GeneratedKind;
-use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass};
+use meridian_proto::role::ObjectClass;
 use meridian_proto::workspace::workspace_of;
 
 use super::code::PG_PROC;
-use super::constants::{
-    EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CLASS, PG_EXTENSION, PG_NAMESPACE,
-};
-use super::domains;
+use super::constants::{EXTENSION_ABOUT, EXTENSION_OID, PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
 use super::types::is_array;
 use super::values::Named;
 use super::{comments, constraints, enums, roles, sequences};
+use super::{databases, domains, extensions};
 use crate::actor::access_list;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 use crate::timescale::cluster_views::MERIDIAN_INFORMATION;
@@ -23,8 +21,6 @@ const HEAP: u32 = 2;
 const BTREE: u32 = 403;
 /// Schema of the tables that the gateway keeps for itself.
 const OWN_SCHEMA: &str = "_meridian";
-/// Number of the encoding UTF8, as in `pg_encoding_to_char`.
-const UTF8: i32 = 6;
 /// Maximum number of columns of a table in PostgreSQL.
 const COLUMNS_MAX: u32 = 1600;
 const ROW_ESTIMATE_UNKNOWN: i64 = -1;
@@ -47,8 +43,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         }
         "pg_attrdef" => of_statement(catalog).iter().flat_map(defaults).collect(),
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
-        "pg_database" => vec![database(catalog)],
-        "pg_extension" => vec![extension()],
+        "pg_extension" => extensions::installed(catalog),
         "pg_description" => std::iter::once(comment()).chain(comments::rows(catalog)).collect(),
         "pg_type" => [enums::types(catalog), domains::types(catalog)].concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
@@ -59,7 +54,8 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         _ => {
             return constraints::rows(catalog, relation)
                 .or_else(|| sequences::rows(catalog, relation))
-                .or_else(|| roles::rows(catalog, relation));
+                .or_else(|| roles::rows(catalog, relation))
+                .or_else(|| databases::rows(catalog, relation));
         }
     })
 }
@@ -68,6 +64,7 @@ fn class(relation: &RelationRow) -> Named {
     let (kind, access_method) = match relation.kind {
         RelationKind::Table => ("r", HEAP),
         RelationKind::View => ("v", 0),
+        RelationKind::Materialized { .. } => ("m", HEAP),
         RelationKind::Index => ("i", BTREE),
         RelationKind::Sequence => ("S", 0),
         RelationKind::Composite => ("c", 0),
@@ -83,9 +80,9 @@ fn class(relation: &RelationRow) -> Named {
         ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
         ("relkind", kind.into()),
         ("relnatts", (relation.columns.len() as i64).into()),
-        ("relispopulated", true.into()),
-        ("relreplident", if relation.is_table() { "d" } else { "n" }.into()),
-        ("relhasrules", relation.is_view().into()),
+        ("relispopulated", (relation.kind != RelationKind::Materialized { is_populated: false }).into()),
+        ("relreplident", if relation.is_table() || relation.is_materialized() { "d" } else { "n" }.into()),
+        ("relhasrules", (relation.is_view() || relation.is_materialized()).into()),
         ("relhasindex", relation.has_indexes.into()),
         ("relhastriggers", relation.has_triggers.into()),
         ("relchecks", (relation.checks as i64).into()),
@@ -159,32 +156,6 @@ fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> Named {
         ("nspname", name.as_str().into()),
         ("nspowner", catalog.view.access(*oid).owner.0.into()),
         ("nspacl", access_list(&catalog.view, *oid, ObjectClass::Schema).into()),
-    ]
-}
-
-fn database(catalog: &StatementCatalog) -> Named {
-    vec![
-        ("oid", DATABASE_OID.into()),
-        ("datname", catalog.database.as_str().into()),
-        ("datdba", catalog.view.access(DATABASE_OID).owner.0.into()),
-        ("datacl", access_list(&catalog.view, DATABASE_OID, ObjectClass::Database).into()),
-        ("encoding", UTF8.into()),
-        ("datlocprovider", "c".into()),
-        ("datallowconn", true.into()),
-        ("datconnlimit", (-1).into()),
-        ("dattablespace", 1663.into()),
-        ("datcollate", "C".into()),
-        ("datctype", "C.UTF-8".into()),
-    ]
-}
-
-fn extension() -> Named {
-    vec![
-        ("oid", EXTENSION_OID.into()),
-        ("extname", EXTENSION.into()),
-        ("extowner", BOOTSTRAP.0.into()),
-        ("extnamespace", schema_oid(PUBLIC).into()),
-        ("extversion", EXTENSION_VERSION.into()),
     ]
 }
 

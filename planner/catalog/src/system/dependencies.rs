@@ -18,7 +18,7 @@ use super::constants::PG_CLASS;
 use super::objects::StatementObjects;
 use super::policy_rules;
 use super::policy_rules::Rule;
-use super::relations::of_statement;
+use super::relations::{of_statement, relation_of};
 use super::values::Named;
 use crate::routines::lookup::definition_of;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -31,7 +31,10 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
-            views.map(|view| rule(view.oid)).chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
+            views
+                .map(|view| rule(relation_of(&view)))
+                .chain(policy_rules::all(catalog).iter().map(policy_rule))
+                .collect()
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());
@@ -96,8 +99,9 @@ fn of_views(objects: &StatementObjects) -> Vec<Named> {
             used.extend(relation_oid(objects, &name.to_string()));
             ControlFlow::<()>::Continue(())
         });
-        rows.push(dependency(PG_REWRITE, object.oid, object.oid, "i"));
-        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, object.oid, relation, "n")));
+        let oid = relation_of(&object);
+        rows.push(dependency(PG_REWRITE, oid, oid, "i"));
+        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, oid, relation, "n")));
     }
     rows
 }
@@ -122,7 +126,7 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     for object in objects.catalog.objects() {
         if let ObjectKind::View(view) = &object.kind {
             for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
-                rows.push(between((PG_REWRITE, object.oid), (PG_PROC, called.oid), "n"));
+                rows.push(between((PG_REWRITE, relation_of(&object)), (PG_PROC, called.oid), "n"));
             }
         }
         let Ok(routine) = definition_of(&object) else { continue };

@@ -118,7 +118,10 @@ static FUNCTIONS: &[Function] = &[
         let place = arguments.oid(0).zip(arguments.number(1));
         Ok(place.and_then(|(oid, column)| comments::text(&context.objects.catalog, oid, column)).into())
     }),
-    absent("shobj_description", &[Number, Text]),
+    strict("shobj_description", &[Number, Text], 2, GivesText, |context, arguments| {
+        let oid = arguments.oid(0).filter(|_| arguments.text(1) == Some("pg_database"));
+        Ok(oid.and_then(|oid| super::databases::comment(&context.objects.catalog, oid)).into())
+    }),
     strict("obj_description", &[Number, Text], 1, GivesText, |context, arguments| {
         let is_extension = arguments.oid(0) == Some(EXTENSION_OID);
         let own = || comments::text(&context.objects.catalog, arguments.oid(0)?, 0);

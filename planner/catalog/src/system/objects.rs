@@ -57,7 +57,7 @@ impl StatementObjects {
     }
 
     fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {
-        let name = Name::parse(text)?;
+        let name = Name::parse_in(&self.catalog.database, text)?;
         let is_in = |relation: &RelationRow| match &name.schema {
             Some(schema) => relation.schema == *schema,
             None => {

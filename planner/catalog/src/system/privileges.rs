@@ -3,10 +3,10 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_proto::RoleId;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::role::{DATABASE_OID, ObjectClass, Privileges};
-use meridian_proto::sqlstate::{INVALID_CATALOG_NAME, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
+use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
+use meridian_proto::{DatabaseId, RoleId};
 
 use super::call::Gives::Flag;
 use super::call::Parameter::{Object, Text};
@@ -150,12 +150,12 @@ fn on_schema(context: &Context, arguments: &Arguments) -> Result<Value, SqlError
 fn on_database(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
     let asked = asked(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
     let actor = actor(context, arguments, 3)?;
-    match arguments.text(object_place(arguments)) {
-        Some(name) if name != context.environment.database => {
-            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
-        }
-        _ => Ok(holds(context, &actor, DATABASE_OID, ObjectClass::Database, &asked).into()),
-    }
+    let (view, place) = (&context.objects.catalog.view, object_place(arguments));
+    let database = match arguments.text(place) {
+        Some(name) => Some(view.database_by_name(name)?),
+        None => arguments.oid(place).and_then(|oid| view.database(DatabaseId(oid))),
+    };
+    Ok(database.map(|database| holds(context, &actor, database.id.0, ObjectClass::Database, &asked)).into())
 }
 
 fn has_role(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {

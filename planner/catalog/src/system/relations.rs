@@ -43,6 +43,9 @@ const INFORMATION_VIEW_OID: u32 = 15_901;
 pub(super) enum RelationKind {
     Table,
     View,
+    Materialized {
+        is_populated: bool,
+    },
     Index,
     Sequence,
     /// The attributes of a composite type. The relation has the type's OID.
@@ -94,6 +97,7 @@ impl RelationKind {
         match self {
             Self::Table => "table",
             Self::View => "view",
+            Self::Materialized { .. } => "materialized view",
             Self::Index => "index",
             Self::Sequence => "sequence",
             Self::Composite => "composite type",
@@ -109,6 +113,10 @@ impl RelationRow {
 
     pub(super) fn is_view(&self) -> bool {
         self.kind == RelationKind::View
+    }
+
+    pub(super) fn is_materialized(&self) -> bool {
+        matches!(self.kind, RelationKind::Materialized { .. })
     }
 
     /// Whether `information_schema.tables` lists the relation.
@@ -164,10 +172,15 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     let mut relations = Vec::new();
     let tables = catalog.tables();
     let referenced: Vec<_> = tables.iter().flat_map(|table| references(table)).collect();
+    let objects = catalog.objects();
+    let materialized: Vec<_> = objects.iter().filter_map(|object| object.materialized()).collect();
     let shows_options = catalog.settings().is_on("meridian.show_table_options");
     for table in tables {
         let schema = (schema_of(&table.namespace), table.namespace.as_str());
         let mut row = RelationRow::of_table(&table, schema).owned(catalog);
+        if let Some(view) = materialized.iter().find(|view| view.table == table.id) {
+            row.kind = RelationKind::Materialized { is_populated: view.is_populated };
+        }
         if shows_options {
             row.options = table_options::shown(&table);
         }
@@ -188,7 +201,6 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         }
         relations.push(row);
     }
-    let objects = catalog.objects();
     relations.extend(objects.iter().filter_map(|object| {
         let schema = (schema_of(&object.namespace), object.namespace.as_str());
         let aggregate = catalog.aggregate_of(object).filter(|_| shows_options);
@@ -203,6 +215,11 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         relations.push(RelationRow::new(oid, schema, view, RelationKind::View, columns));
     }
     relations
+}
+
+/// The OID by which clients know a view. That of a materialized view is the OID of its table.
+pub(super) fn relation_of(view: &Object) -> u32 {
+    view.materialized().map_or(view.oid, |of| of.table.0)
 }
 
 /// The tables that a table's foreign keys point to.
@@ -245,10 +262,12 @@ impl RelationRow {
         Self::new(index.oid, schema, &index.name, RelationKind::Index, numbered(columns))
     }
 
-    /// `None` for a schema.
+    /// `None` for an object that is no relation.
     fn of_object(object: &Object, schema: (u32, &str)) -> Option<Self> {
         let (kind, columns) = match &object.kind {
-            ObjectKind::View(view) => (RelationKind::View, numbered(ColumnRow::of_view(view))),
+            ObjectKind::View(view) if view.materialized.is_none() => {
+                (RelationKind::View, numbered(ColumnRow::of_view(view)))
+            }
             ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
             ObjectKind::Composite(attributes) => {
                 (RelationKind::Composite, numbered(attributes.iter().map(|of| ColumnRow::of_value(of, None))))

@@ -43,7 +43,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
 fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<Named> {
     let (schemas, owner) = (schemas(catalog), &role.name);
     let mut lists = BTreeMap::new();
-    for default in &role.defaults {
+    for default in role.defaults.iter().filter(|default| default.database == catalog.view.current_database()) {
         let find = |name| schemas.iter().find(|(_, known)| known == name).map(|(oid, _)| *oid);
         let Some(schema) = default.namespace.as_ref().map_or(Some(0), find) else { continue };
         let kind = match default.class {

@@ -2,9 +2,12 @@
 
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
+use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_proto::role::{DATABASE_OID, MONITOR};
+use meridian_proto::DatabaseId;
+use meridian_proto::database::Database;
+use meridian_proto::role::MONITOR;
 use meridian_proto::table_lock::TableLock;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
 
@@ -25,19 +28,28 @@ async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlE
         // A lock that a session has taken twice is listed once.
         let mut seen = std::collections::HashSet::new();
         locks.retain(|lock| seen.insert((lock.pid, lock.key, lock.is_shared)));
-        let tables = peers.all_table_locks().await?;
-        return Ok(locks.iter().map(lock_row).chain(tables.iter().filter_map(table_lock_row)).collect());
+        let (tables, whole) = (peers.all_table_locks().await?, catalog.view.whole());
+        return Ok(locks
+            .iter()
+            .map(lock_row)
+            .chain(tables.iter().filter_map(|lock| table_lock_row(&whole, lock)))
+            .collect());
     }
     let sessions = peers.sessions().await?.into_iter();
     Ok(match view {
-        "pg_stat_database" => vec![vec![
-            ("datid", DATABASE_OID.into()),
-            ("datname", catalog.database.as_str().into()),
-            ("numbackends", i32::try_from(sessions.len()).ok().into()),
-        ]],
+        "pg_stat_database" => catalog.view.databases().map(|of| database_row(of, sessions.as_slice())).collect(),
         "pg_stat_ssl" => sessions.filter(|session| is_visible(catalog, session)).map(encryption_row).collect(),
         _ => sessions.map(|session| activity_row(catalog, session)).collect(),
     })
+}
+
+fn database_row(database: &Database, sessions: &[SessionActivity]) -> Named {
+    let count = sessions.iter().filter(|session| session.database == database.id.wire()).count();
+    vec![
+        ("datid", database.id.0.into()),
+        ("datname", database.name.as_str().into()),
+        ("numbackends", i32::try_from(count).ok().into()),
+    ]
 }
 
 fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {
@@ -46,9 +58,10 @@ fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {
 }
 
 fn activity_row(catalog: &StatementCatalog, session: SessionActivity) -> Named {
+    let database = DatabaseId::of_wire(session.database);
     let mut row = vec![
-        ("datid", DATABASE_OID.into()),
-        ("datname", catalog.database.as_str().into()),
+        ("datid", database.0.into()),
+        ("datname", catalog.view.database(database).map(|of| of.name.as_str()).into()),
         ("pid", session.pid.into()),
         ("usesysid", catalog.view.role_by_name(&session.user).map(|role| role.id.0).into()),
         ("usename", session.user.as_str().into()),
@@ -89,7 +102,7 @@ fn lock_row(lock: &AdvisoryLock) -> Named {
     let (key, is_granted) = (lock.key.unwrap_or_default(), lock.state() == AdvisoryState::Granted);
     vec![
         ("locktype", "advisory".into()),
-        ("database", DATABASE_OID.into()),
+        ("database", DatabaseId::of_wire(key.database).0.into()),
         ("classid", ((key.number >> 32) & 0xffff_ffff).into()),
         ("objid", (key.number & 0xffff_ffff).into()),
         ("objsubid", if key.is_pair { 2 } else { 1 }.into()),
@@ -101,12 +114,12 @@ fn lock_row(lock: &AdvisoryLock) -> Named {
     ]
 }
 
-fn table_lock_row(listed: &ListedTableLock) -> Option<Named> {
+fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<Named> {
     let lock = TableLock::try_from(listed.lock?).ok()?;
     let mode: String = lock.mode.words().iter().map(|word| word[..1].to_uppercase() + &word[1..]).collect();
     Some(vec![
         ("locktype", "relation".into()),
-        ("database", DATABASE_OID.into()),
+        ("database", whole.table(lock.table).map(|table| table.database.0).into()),
         ("relation", lock.table.0.into()),
         ("pid", lock.pid.into()),
         ("mode", (mode + "Lock").into()),

@@ -15,8 +15,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::{Notice, Notices};
 use meridian_planner_base::peers::Peers;
 use meridian_planner_base::waits::blockers;
-use meridian_proto::role::SIGNAL_BACKEND;
-use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, WARNING};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, WARNING};
 use meridian_proto::wire::SignalSessionRequest;
 
 use crate::statement_catalog::StatementCatalog;
@@ -61,26 +60,12 @@ impl Signal {
                 answers.push(pid.inspect(|pid| self.warn_of_unknown(*pid)).map(|_| false));
                 continue;
             };
-            self.check_privilege(&session.user)?;
+            self.catalog.check_may_signal(&session.user)?;
             tracing::info!(target: "audit", user = self.catalog.actor.name, session = session.pid, "{}", self.name);
             let request = SignalSessionRequest { pid: session.pid, terminates: self.name == TERMINATE, secret: None };
             answers.push(Some(peers.signal(&request).await));
         }
         Ok(answers.into())
-    }
-
-    fn check_privilege(&self, user: &str) -> Result<(), SqlError> {
-        let (actor, role) = (&self.catalog.actor, self.catalog.view.role_by_name(user));
-        if role.as_ref().is_some_and(|role| role.is_superuser) && !actor.is_superuser {
-            return Err(SqlError::new(
-                INSUFFICIENT_PRIVILEGE,
-                "must be a superuser to signal the session of a superuser",
-            ));
-        }
-        if actor.acts_as(SIGNAL_BACKEND) || role.is_some_and(|role| actor.acts_as(role.id)) {
-            return Ok(());
-        }
-        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be a member of the session's role or of pg_signal_backend"))
     }
 
     fn warn_of_unknown(&self, pid: i32) {

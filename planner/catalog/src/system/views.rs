@@ -8,8 +8,8 @@ use meridian_planner_syntax::relation_names::map_relations;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::zone::{Database, Zone};
 
-use super::constants::{EXTENSION, EXTENSION_VERSION};
-use super::relations::{RelationKind, RelationRow, built_in, of_statement};
+use super::extensions;
+use super::relations::{RelationKind, RelationRow, built_in, of_statement, relation_of};
 use super::values::{Named, Value};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -28,11 +28,8 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "pg_prepared_statements" | "pg_cursors" => {
             catalog.activity.kept_by(&catalog.settings).iter().filter_map(|kept| kept_row(kept, view)).collect()
         }
-        "pg_available_extensions" => vec![vec![
-            ("name", EXTENSION.into()),
-            ("default_version", EXTENSION_VERSION.into()),
-            ("installed_version", EXTENSION_VERSION.into()),
-        ]],
+        "pg_available_extensions" => extensions::available(catalog),
+        "pg_matviews" => of_statement(catalog).iter().filter_map(|view| materialized_row(catalog, view)).collect(),
         _ => return None,
     })
 }
@@ -43,10 +40,22 @@ fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> Named {
     row
 }
 
+fn materialized_row(catalog: &StatementCatalog, view: &RelationRow) -> Option<Named> {
+    let RelationKind::Materialized { is_populated } = view.kind else { return None };
+    Some(vec![
+        ("schemaname", view.schema.as_str().into()),
+        ("matviewname", view.name.as_str().into()),
+        ("matviewowner", view.owner_name.as_str().into()),
+        ("hasindexes", view.has_indexes.into()),
+        ("ispopulated", is_populated.into()),
+        ("definition", view_query(catalog, view.oid).into()),
+    ])
+}
+
 /// The query of a view that a user made.
 pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String> {
     let objects = catalog.objects();
-    let ObjectKind::View(view) = &objects.iter().find(|object| object.oid == oid)?.kind else { return None };
+    let ObjectKind::View(view) = &objects.iter().find(|object| relation_of(object) == oid)?.kind else { return None };
     // The stored text leaves out `public`, which a reader without it on the search path needs.
     let mut qualify = |name: &Name| {
         let in_public = Name { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
@@ -118,6 +127,7 @@ fn setting(setting: Listed) -> Named {
         ("unit", setting.unit.into()),
         ("category", "Meridian".into()),
         ("short_desc", setting.about.into()),
+        ("extra_desc", (!setting.has_effect).then_some("Accepted, but has no effect in Meridian.").into()),
         ("context", setting.context.into()),
         ("vartype", setting.kind.into()),
         ("source", setting.source.into()),

@@ -40,7 +40,6 @@ use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 
-pub use self::backup_policy::is_backup_policy;
 pub use self::chunk_lists::time_bound;
 use self::policies::Policy;
 pub use self::policies::{batches_of, call_of, default_policy, refresh_of_job};

@@ -23,11 +23,12 @@ use meridian_planner_base::outcome::Notice;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
     READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
-use meridian_proto::{ChunkId, SqlType};
+use meridian_proto::{ChunkId, DatabaseId, SqlType};
 
 use crate::relation::{Relation, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
@@ -42,6 +43,7 @@ enum Kind {
     /// `pg_table_size` or a similar function, by name.
     RelationSize(&'static str),
     ApproximateRowCount,
+    DatabaseSize,
 }
 
 /// Functions that return the size of any relation. Indexes are part of the chunks' files, so all of these return the
@@ -61,6 +63,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
         "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => Kind::HypertableSize,
+        "pg_database_size" => Kind::DatabaseSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
         _ if RELATION_SIZES.contains(&name) => Kind::RelationSize(RELATION_SIZES.into_iter().find(|n| *n == name)?),
         _ if name == hidden_name("convert_to_columnstore") => Kind::Maintain(MaintenanceCall::Compress),
@@ -82,6 +85,7 @@ impl Kind {
             Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
+            Self::DatabaseSize => "pg_database_size",
             Self::RelationSize(name) => name,
             Self::ApproximateRowCount => "approximate_row_count",
         }
@@ -241,6 +245,7 @@ impl Call {
         match self.kind {
             Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
             Kind::HypertableSize => self.hypertable_size(&relation).await,
+            Kind::DatabaseSize => self.database_size(&relation).await,
             Kind::RelationSize(_) => self.relation_size(&relation).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
         }
@@ -343,6 +348,26 @@ impl Call {
                 return Ok(if is_there { Answer::Count(0) } else { Answer::Null });
             }
         };
+        Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
+    }
+
+    /// The size of the chunks of a database, which is given by name or by OID. NULL for an unknown OID.
+    async fn database_size(&self, name: &str) -> Result<Answer, SqlError> {
+        let view = &self.catalog.view;
+        let database = match (view.database_by_name(name), name.parse()) {
+            (Ok(database), _) => database,
+            (Err(unknown), Err(_)) => return Err(unknown.into()),
+            (Err(_), Ok(oid)) => match view.database(DatabaseId(oid)) {
+                Some(database) => database,
+                None => return Ok(Answer::Null),
+            },
+        };
+        self.catalog.check_database_of(database.id, &database.name, Privileges::CONNECT)?;
+        let chunks: Vec<_> = view.of_database(database.id).chunks().map(|chunk| chunk.id).collect();
+        if chunks.is_empty() {
+            return Ok(Answer::Count(0));
+        }
+        let sizes = self.catalog.maintenance.cluster()?.of_database(database.id).sizes_of(&chunks).await?;
         Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
     }
 

@@ -145,11 +145,11 @@ fn key_at(arguments: &[ArrayRef], row: usize) -> Result<Option<Key>> {
         i32::try_from(number).map_err(|_| external(SqlError::new(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")))
     };
     Ok(match arguments {
-        [one] => number(one).map(|number| Key { number, is_pair: false }),
+        [one] => number(one).map(|number| Key { number, ..Key::default() }),
         [first, second] => match (number(first), number(second)) {
             (Some(first), Some(second)) => {
                 let number = i64::from(small(first)?) << 32 | i64::from(small(second)?.cast_unsigned());
-                Some(Key { number, is_pair: true })
+                Some(Key { number, is_pair: true, ..Key::default() })
             }
             _ => None,
         },
@@ -160,6 +160,7 @@ fn key_at(arguments: &[ArrayRef], row: usize) -> Result<Option<Key>> {
 impl AdvisoryFunction {
     async fn run(&self, key: Key) -> Result<bool, SqlError> {
         let (locks, holder) = (&self.environment.locks, self.environment.pid);
+        let key = Key { database: self.environment.database_id.wire(), ..key };
         let request = |mode| Request { pid: holder, key, mode, asked_us: clock_us() };
         match self.action {
             Action::TryLock(mode) => locks.lock(request(mode), false).await,

@@ -38,6 +38,8 @@ impl Session {
         {
             catalog.check_table_owner(&table)?;
             self.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
+        } else if let (ObjectChange::Tune, Some((table, _))) = (&alter.change, find_index(&catalog, &alter.name)) {
+            catalog.check_table_owner(&table)?;
         } else if let Some(object) = owned_object(&catalog, alter.kind, &alter.name)? {
             match &alter.change {
                 ObjectChange::Domain(actions) => {

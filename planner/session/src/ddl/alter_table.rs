@@ -41,6 +41,9 @@ impl Session {
         };
         catalog.check_table_owner(&before)?;
         check_materialization_kept(&catalog, &before, &change.actions)?;
+        if !change.actions.iter().all(fits_materialized) {
+            catalog.check_not_materialized(&before)?;
+        }
         let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
         self.lock_definition(&before, mode, &catalog, cancel).await?;
         self.lock_table(before.id, None, cancel).await?;
@@ -91,6 +94,7 @@ impl Session {
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog).await,
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
+            TableAction::TuneColumn { column } => named_column(&table, column).map(drop),
             TableAction::SetType(_) => Err(SqlError::new(INTERNAL_ERROR, "types are changed together")),
             TableAction::AddIdentity { column, is_always, sequence } => {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
@@ -169,6 +173,12 @@ impl Session {
         self.keep_table(table.clone())?;
         Box::pin(self.prove(&table, &constraint, cancel)).await
     }
+}
+
+/// Whether an action leaves the columns and rows of a materialized view to its query.
+fn fits_materialized(action: &TableAction) -> bool {
+    use TableAction::{AddIndex, Own, RenameTable, SetSchema, TuneColumn};
+    matches!(action, AddIndex { .. } | Own { .. } | RenameTable { .. } | SetSchema { .. } | TuneColumn { .. })
 }
 
 fn lock_mode(action: &TableAction) -> LockMode {

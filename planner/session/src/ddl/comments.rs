@@ -37,6 +37,16 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
     let owned = |table: Arc<Table>| catalog.check_table_owner(&table).map(|()| table);
     let oid = match on {
         Commented::Table(name) => owned(catalog.target(name)?)?.id.0,
+        Commented::Materialized(name) => {
+            match catalog.resolve(name).filter(|table| catalog.query_of(table.id).is_some()) {
+                Some(table) => owned(table)?.id.0,
+                None => return commented(&Commented::Object(Dropped::View, name.clone()), catalog),
+            }
+        }
+        Commented::Database(name) => {
+            let oid = catalog.view.database_by_name(name)?.id.0;
+            catalog.check_owner(oid, "database", name).map(|()| oid)?
+        }
         Commented::Column(name, column) => {
             if let Some(Object { oid, kind: ObjectKind::Composite(attributes), .. }) = catalog.object(name).as_deref() {
                 catalog.check_owner(*oid, "type", &name.name)?;
@@ -49,7 +59,7 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
                     view.columns.iter().position(|of| of == column).ok_or_else(|| no_column(column, &name.name))?;
                 return Ok((*oid, ColumnId(position as u16 + 1)));
             }
-            let table = owned(catalog.target(name)?)?;
+            let table = owned(catalog.resolve(name).map_or_else(|| catalog.target(name), Ok)?)?;
             return Ok((table.id.0, named_column(&table, column)?.id));
         }
         Commented::Constraint(table, name) => {

@@ -14,12 +14,14 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::continuous::Aggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statements::continuous::ContinuousStatement;
+use meridian_planner_syntax::statements::alter_table::TableChange;
+use meridian_planner_syntax::statements::continuous::{AggregateChange, ContinuousStatement};
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::alter::check_materialization_kept;
 use super::done;
+use super::materialized::plain_materialized;
 use crate::session::Session;
 
 impl Session {
@@ -39,15 +41,32 @@ impl Session {
         match statement {
             ContinuousStatement::Create(new) => Box::pin(self.create_aggregate(new, &catalog, cancel)).await?,
             ContinuousStatement::Refresh(refresh) => Box::pin(self.refresh(*refresh, cancel)).await?,
+            ContinuousStatement::Alter { name, change, .. } if plain_materialized(name, &catalog)?.is_some() => {
+                let AggregateChange::Actions(actions) = change else {
+                    return Err(SqlError::new(
+                        WRONG_OBJECT_TYPE,
+                        format!("\"{}\" is not a continuous aggregate", name.name),
+                    ));
+                };
+                let change = TableChange { table: name.clone(), if_exists: false, actions: actions.clone(), tag };
+                Box::pin(self.alter_table(&change, cancel)).await?;
+            }
             ContinuousStatement::Alter { name, if_exists, change } => {
                 if let Some(aggregate) = self.owned_aggregate(name, *if_exists, &catalog)? {
                     Box::pin(self.alter_aggregate(&aggregate, change, &catalog, cancel)).await?;
                 }
             }
             ContinuousStatement::Drop { names, if_exists, cascade } => {
-                let mut views = Vec::new();
+                let (mut tables, mut views) = (Vec::new(), Vec::new());
                 for name in names {
-                    views.extend(self.owned_aggregate(name, *if_exists, &catalog)?.map(|of| Arc::clone(&of.object)));
+                    match plain_materialized(name, &catalog)? {
+                        Some(table) => tables.push(table),
+                        None => views
+                            .extend(self.owned_aggregate(name, *if_exists, &catalog)?.map(|of| Arc::clone(&of.object))),
+                    }
+                }
+                if !tables.is_empty() {
+                    self.remove_tables(&tables, *cascade, cancel).await?;
                 }
                 self.remove_objects(&views, *cascade, cancel).await?;
             }
@@ -71,7 +90,7 @@ impl Session {
         self.skip_if(if_exists, missing).map(|()| None)
     }
 
-    fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
+    pub(crate) fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
         if self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block")));
         }

@@ -154,6 +154,8 @@ pub(crate) fn defined(
 ) -> Result<(Table, Vec<Object>), SqlError> {
     let mut table = Table {
         id: TableId(0),
+        database: catalog.view.current_database(),
+        skips_foreign_keys: false,
         namespace,
         name: create.table.name.clone(),
         schema: TableSchema { version: SchemaVersion(1), columns: Vec::new() },
@@ -195,7 +197,7 @@ fn copy_like(
     specs: &mut Vec<ConstraintSpec>,
     catalog: &StatementCatalog,
 ) -> Result<(), SqlError> {
-    let model = without_hidden(catalog.target(&like.table)?);
+    let model = without_hidden(catalog.resolve(&like.table).map_or_else(|| catalog.target(&like.table), Ok)?);
     catalog.check_table(&model, Privileges::SELECT)?;
     for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
         let kind = model.generated(original.id);
@@ -288,7 +290,7 @@ pub(crate) fn sequence_for(
     let is_free = |name: &str| catalog.check_free(&table.namespace, name).is_ok();
     let name = name.unwrap_or_else(|| free_name(&format!("{}_{}_seq", table.name, column.name), is_free));
     let kind = ObjectKind::Sequence(Sequence { owner: Some((table.id, column.id)), ..sequence.clone() });
-    let object = Object { oid: 0, namespace: table.namespace.clone(), name, kind };
+    let object = Object::new(table.namespace.clone(), name, kind);
     column.default = Some(next_value_of(&object));
     object
 }

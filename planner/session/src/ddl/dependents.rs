@@ -33,6 +33,10 @@ impl Session {
         self.lock_for_drop(tables, cancel).await?;
         for table in tables {
             let (catalog, what) = (self.describing_catalog(false).await?, format!("table {}", table.name));
+            // A materialized view may have gone with an earlier table.
+            if catalog.overlay.dropped.contains(&table.id) {
+                continue;
+            }
             if let Some(aggregate) = catalog.aggregate_in(table.id) {
                 let message =
                     format!("cannot drop {what} because continuous aggregate {} requires it", aggregate.object.name);
@@ -53,7 +57,11 @@ impl Session {
                     self.forget_constraint(other.id, &constraint.name).await?;
                 }
             }
-            self.remove_views(views_of(&catalog, &table.namespace, &table.name), &what, cascade, cancel).await?;
+            let mut views = views_of(&catalog, &table.namespace, &table.name);
+            let is_named =
+                |view: &Object| view.materialized().is_some_and(|of| tables.iter().any(|table| table.id == of.table));
+            views.retain(|view| !is_named(view));
+            self.remove_views(views, &what, cascade, cancel).await?;
             self.remove_routines_of_type((&table.namespace, &table.name), &what, cascade, cancel).await?;
             self.keep(Command::DropTable {
                 namespace: table.namespace.clone(),
@@ -71,7 +79,13 @@ impl Session {
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        views.iter().try_for_each(|view| self.cascade_to(cascade, of, &format!("view {}", view.name)))?;
+        for view in &views {
+            let shown = match view.materialized().and_then(|of| self.current_catalog().table(of.table)) {
+                Some(table) => format!("materialized view {}", table.name),
+                None => format!("view {}", view.name),
+            };
+            self.cascade_to(cascade, of, &shown)?;
+        }
         self.remove_objects(&views, true, cancel).await
     }
 
@@ -85,6 +99,10 @@ impl Session {
             for object in objects {
                 let catalog = self.describing_catalog(false).await?;
                 if catalog.overlay.dropped_objects.contains(&object.oid) {
+                    continue;
+                }
+                if let Some(table) = object.materialized().and_then(|of| catalog.table(of.table)) {
+                    self.remove_tables(&[table], cascade, cancel).await?;
                     continue;
                 }
                 let what = format!("{} {}", kind_of(object).word(), object.name);
@@ -243,7 +261,7 @@ pub(crate) fn takes_values_of(column: &Column, sequence: &Object, catalog: &Stat
 fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<Object>>) {
     let (mut tables, mut objects) = (catalog.tables(), catalog.objects());
     tables.retain(|table| table.namespace == namespace);
-    objects.retain(|object| object.namespace == namespace && object.kind != ObjectKind::Schema);
+    objects.retain(|of| of.namespace == namespace && of.kind != ObjectKind::Schema && of.materialized().is_none());
     (tables, objects)
 }
 

@@ -121,8 +121,12 @@ impl Session {
             self.keep(Command::CreateHypertable(CreateHypertable { indexes, ..command }))?;
             self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
-            let highest =
-                snapshot.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
+            let highest = snapshot
+                .view
+                .whole()
+                .tables()
+                .filter_map(|table| table.hypertable().map(|hypertable| hypertable.id))
+                .max();
             let kept = self.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }

@@ -15,7 +15,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, Sequence, View};
-use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::role::{AccessChange, ObjectClass, ObjectName, Privileges};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
     INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
@@ -68,7 +68,11 @@ impl Session {
         Ok(done(tag))
     }
 
-    async fn new_object(&mut self, create: &CreateObject, catalog: &StatementCatalog) -> Result<Object, SqlError> {
+    pub(super) async fn new_object(
+        &mut self,
+        create: &CreateObject,
+        catalog: &StatementCatalog,
+    ) -> Result<Object, SqlError> {
         let mut name = create.name.clone();
         let kind = match &create.kind {
             NewObject::Schema { .. } if name.name.starts_with("pg_") => {
@@ -77,7 +81,7 @@ impl Session {
             }
             NewObject::Schema { .. } => {
                 catalog.check_database(Privileges::CREATE)?;
-                return Ok(Object { oid: 0, namespace: name.name.clone(), name: name.name, kind: ObjectKind::Schema });
+                return Ok(Object::new(name.name.clone(), name.name, ObjectKind::Schema));
             }
             NewObject::View { query, columns } => {
                 let mut query = map_relations(query, &mut |read| {
@@ -100,7 +104,7 @@ impl Session {
             NewObject::Composite(attributes) => ObjectKind::Composite(new_attributes(attributes, catalog)?),
             NewObject::Domain(column) => ObjectKind::Domain(Box::new(self.new_domain(&name, column, catalog).await?)),
         };
-        Ok(Object { oid: 0, namespace: catalog.namespace_for_new(&name)?, name: name.name, kind })
+        Ok(Object::new(catalog.namespace_for_new(&name)?, name.name, kind))
     }
 
     /// Adds an object of the statement's role to the transaction. Returns its OID.
@@ -115,6 +119,10 @@ impl Session {
         let access = match &object.kind {
             ObjectKind::Schema => {
                 Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
+            }
+            // The query of a materialized view gets no default privileges, which would show rows before their refresh.
+            ObjectKind::View(view) if view.materialized.is_some() => {
+                vec![Command::ChangeAccess { object: relation, change: AccessChange::Own(catalog.actor.role) }]
             }
             ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 Self::ownership(catalog, &relation, ObjectClass::Relation)
@@ -149,7 +157,7 @@ impl Session {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
-        Ok(View { query: query.to_owned(), columns, types, continuous: None })
+        Ok(View { query: query.to_owned(), columns, types, continuous: None, materialized: None })
     }
 
     pub(crate) async fn drop_tables(

@@ -9,7 +9,6 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::password::verifier_of;
-use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
 use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
@@ -20,13 +19,14 @@ use meridian_planner_syntax::statements::roles::{
     MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets,
 };
 use meridian_proto::command::Command;
+use meridian_proto::database::{Database, no_database};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::{
-    AccessChange, BOOTSTRAP, DATABASE_OID, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
+    AccessChange, BOOTSTRAP, DATABASE_OWNER, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
     PUBLIC_SCHEMA_OID, Privileges, Role,
 };
 use meridian_proto::sqlstate::{
-    INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
+    DEPENDENT_OBJECTS_STILL_EXIST, INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
     PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
 use meridian_proto::{RoleId, SqlType, TimeUs};
@@ -36,8 +36,8 @@ use super::done;
 use crate::dml::rows::constant_of;
 use crate::session::Session;
 
-/// Attempts to change a role that others change at the same time.
-const TRIES_MAX: u32 = 5;
+/// Attempts to change a role or a database that others change at the same time.
+pub(super) const TRIES_MAX: u32 = 5;
 
 /// An object whose access can change.
 struct Object {
@@ -48,7 +48,7 @@ struct Object {
     shown: String,
 }
 
-fn refused(what: &str) -> SqlError {
+pub(super) fn refused(what: &str) -> SqlError {
     SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}"))
 }
 
@@ -135,7 +135,9 @@ impl Session {
         };
         let role = catalog.view.roles().find(|role| role.id == actor.role);
         let fits = |default: &&DefaultGrant| {
-            default.class == class && default.namespace.as_ref().is_none_or(|schema| Some(schema) == namespace)
+            default.database == catalog.view.current_database()
+                && default.class == class
+                && default.namespace.as_ref().is_none_or(|schema| Some(schema) == namespace)
         };
         let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
         if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
@@ -179,13 +181,7 @@ impl Session {
                 }
                 self.alter_role(id, cancel, |role| role.name.clone_from(to)).await?;
             }
-            RoleStatement::Configure { role, parameter, value } => {
-                let id = self.role_of(role, &catalog)?;
-                if id != catalog.actor.role {
-                    check_manages(&catalog, id, &RoleOptions::default())?;
-                }
-                self.configure_role(id, parameter.as_deref(), value, catalog.actor.is_superuser, cancel).await?;
-            }
+            RoleStatement::Configure(change) => Box::pin(self.configure(change, &catalog, cancel)).await?,
             RoleStatement::Drop { roles, if_exists } => self.drop_roles(roles, *if_exists, &catalog, cancel).await?,
             RoleStatement::Members(change) => self.change_members(change, &catalog, cancel).await?,
             RoleStatement::Privileges(change) => {
@@ -199,13 +195,18 @@ impl Session {
                 let owner = self.role_of(owner, &catalog)?;
                 let object = find_object(object, &catalog)?;
                 let commands = vec![own(&object, owner, &catalog)?];
+                if object.class == ObjectClass::Database
+                    && !(catalog.actor.creates_databases || catalog.actor.is_superuser)
+                {
+                    return Err(refused("change owner of database"));
+                }
                 self.propose_or_keep(commands, &catalog, cancel).await?;
             }
             RoleStatement::ReassignOwned { from, to } => {
                 let to = self.role_of(to, &catalog)?;
                 let from = self.roles_of(from, &catalog)?;
                 let mut commands = Vec::new();
-                for object in all_objects(&catalog) {
+                for object in all_objects(&catalog).into_iter().chain(all_databases(&catalog)) {
                     if from.contains(&catalog.view.access(object.oid).owner) {
                         commands.push(own(&object, to, &catalog)?);
                     }
@@ -294,7 +295,7 @@ impl Session {
     }
 
     /// Changes a role as it is now, again if somebody else has changed it meanwhile.
-    async fn alter_role(
+    pub(super) async fn alter_role(
         &mut self,
         id: RoleId,
         cancel: &CancellationToken,
@@ -312,35 +313,6 @@ impl Session {
                 result => return result.map(|_| ()),
             }
         }
-    }
-
-    async fn configure_role(
-        &mut self,
-        id: RoleId,
-        parameter: Option<&str>,
-        value: &SetValue,
-        is_superuser: bool,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let is_protected = |name: &str| !is_superuser && name.trim().eq_ignore_ascii_case(ROLE_MEMORY);
-        let value = match (parameter, value) {
-            (Some(name), _) if is_protected(name) => return Err(refused(&format!("set parameter \"{name}\""))),
-            (Some(ROLE_MEMORY), SetValue::Value(value)) => {
-                Some(Settings::new("", &[(ROLE_MEMORY.to_owned(), value.clone())])?.get(ROLE_MEMORY)?)
-            }
-            // A wrong name or value is told now, not at the next login.
-            (Some(name), SetValue::Value(value)) => Some(self.settings().clone().set(name, value, false)?),
-            _ => None,
-        };
-        self.alter_role(id, cancel, |role| {
-            role.settings.retain(|(known, _)| {
-                is_protected(known) || parameter.is_some_and(|name| !known.eq_ignore_ascii_case(name))
-            });
-            if let (Some(name), Some(value)) = (parameter, &value) {
-                role.settings.push((name.to_owned(), value.clone()));
-            }
-        })
-        .await
     }
 
     async fn drop_roles(
@@ -366,10 +338,14 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
-        if !commands.is_empty() {
-            self.propose(Command::Batch(commands), cancel).await?;
+        if commands.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let holdings = holdings(&commands, catalog);
+        self.propose(Command::Batch(commands), cancel).await.map(drop).map_err(|error| match holdings {
+            Some(detail) if error.sqlstate == DEPENDENT_OBJECTS_STILL_EXIST => error.with_detail(detail),
+            _ => error,
+        })
     }
 
     async fn change_members(
@@ -514,7 +490,8 @@ impl Session {
                 {
                     let grantable = if change.option { privileges } else { Privileges::NONE };
                     let grant = Grant { grantee: *grantee, privileges, grantable };
-                    change_default(role, namespace.as_ref(), class, grant, change.is_grant);
+                    let (database, namespace) = (catalog.view.current_database(), namespace.clone());
+                    change_default(role, DefaultGrant { database, namespace, class, grant }, change.is_grant);
                 }
             })
             .await?;
@@ -587,35 +564,33 @@ fn join(role: &mut Role, group: RoleId, is_admin: bool) {
     }
 }
 
-fn change_default(role: &mut Role, namespace: Option<&String>, class: ObjectClass, grant: Grant, is_grant: bool) {
-    let is_it = |default: &&mut DefaultGrant| {
-        default.namespace.as_ref() == namespace && default.class == class && default.grant.grantee == grant.grantee
-    };
-    match role.defaults.iter_mut().find(is_it) {
+fn change_default(role: &mut Role, asked: DefaultGrant, is_grant: bool) {
+    let place = |of: &DefaultGrant| (of.database, of.namespace.clone(), of.class, of.grant.grantee);
+    let grant = asked.grant;
+    match role.defaults.iter_mut().find(|default| place(default) == place(&asked)) {
         Some(default) if is_grant => {
             default.grant.privileges = default.grant.privileges.with(grant.privileges);
             default.grant.grantable = default.grant.grantable.with(grant.grantable);
         }
         Some(default) => default.grant.privileges = default.grant.privileges.without(grant.privileges),
-        None if is_grant => role.defaults.push(DefaultGrant { namespace: namespace.cloned(), class, grant }),
-        None => role.defaults.push(DefaultGrant {
-            namespace: namespace.cloned(),
-            class,
-            grant: Grant { privileges: Privileges::NONE, ..grant },
-        }),
+        None if is_grant => role.defaults.push(asked),
+        None => role.defaults.push(DefaultGrant { grant: Grant { privileges: Privileges::NONE, ..grant }, ..asked }),
     }
     role.defaults.retain(|default| !default.grant.privileges.is_empty() || is_closing(default));
 }
 
 /// Whether a default takes away the EXECUTE that everybody has on new routines. It is stored as an empty grant.
 fn is_closing(default: &DefaultGrant) -> bool {
-    let DefaultGrant { namespace, class, grant } = default;
+    let DefaultGrant { namespace, class, grant, .. } = default;
     namespace.is_none() && *class == ObjectClass::Routine && grant.grantee == EVERYBODY && grant.privileges.is_empty()
 }
 
 /// Checks that the current role may change who the members of these groups are.
 fn check_gives(catalog: &StatementCatalog, groups: &[RoleId]) -> Result<(), SqlError> {
     let role = |id: RoleId| catalog.view.roles().find(|role| role.id == id);
+    if groups.contains(&DATABASE_OWNER) {
+        return Err(SqlError::unsupported("role \"pg_database_owner\" cannot have explicit members"));
+    }
     let own = role(catalog.actor.role);
     let may = |group: &RoleId| {
         let is_admin = own.iter().any(|own| own.member_of.iter().any(|of| of.role == *group && of.is_admin));
@@ -630,7 +605,7 @@ fn check_gives(catalog: &StatementCatalog, groups: &[RoleId]) -> Result<(), SqlE
 }
 
 /// CREATEROLE manages all roles but superusers.
-fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &RoleOptions) -> Result<(), SqlError> {
+pub(super) fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &RoleOptions) -> Result<(), SqlError> {
     if catalog.actor.is_superuser {
         return Ok(());
     }
@@ -639,6 +614,21 @@ fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &RoleOptions
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied"));
     }
     Ok(())
+}
+
+/// Names the databases in which the roles of these DROP ROLE commands own something or have privileges.
+fn holdings(commands: &[Command], catalog: &StatementCatalog) -> Option<String> {
+    let is_dropped = |role: RoleId| commands.contains(&Command::DropRole { role });
+    let holds = |database: &&Arc<Database>| {
+        let view = catalog.view.of_database(database.id);
+        let oids = view.tables().map(|table| table.id.0).chain(view.objects().map(|object| object.oid));
+        let mut all = oids.chain([database.id.0, PUBLIC_SCHEMA_OID]).map(|oid| view.access(oid));
+        all.any(|access| is_dropped(access.owner) || access.grants.iter().any(|grant| is_dropped(grant.grantee)))
+            || view.jobs().flat_map(|job| &job.action).any(|action| is_dropped(action.owner))
+    };
+    let lines =
+        catalog.view.databases().filter(holds).map(|of| format!("objects or privileges in database {}", of.name));
+    lines.reduce(|all, line| format!("{all}\n{line}"))
 }
 
 fn refused_object(object: &Object) -> SqlError {
@@ -656,7 +646,8 @@ fn refused_object(object: &Object) -> SqlError {
 /// member of.
 fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Command, SqlError> {
     if object.oid != 0 {
-        catalog.check_owner(object.oid, "relation", &object.shown)?;
+        let kind = if object.class == ObjectClass::Database { "database" } else { "relation" };
+        catalog.check_owner(object.oid, kind, &object.shown)?;
     }
     if !catalog.actor.is_member(owner) {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
@@ -673,14 +664,8 @@ fn routine_object(routine: &meridian_proto::object::Object, catalog: &StatementC
 fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, SqlError> {
     match target {
         Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?, catalog)),
-        Target::Database(name) if *name == catalog.database => Ok(Object {
-            name: ObjectName::Database,
-            class: ObjectClass::Database,
-            oid: DATABASE_OID,
-            shown: name.clone(),
-        }),
         Target::Database(name) => {
-            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
+            all_databases(catalog).find(|of| of.shown == *name).ok_or_else(|| no_database(name).into())
         }
         Target::Schema(name) => {
             let found = all_objects(catalog).into_iter().find(|object| object.name == ObjectName::Schema(name.clone()));
@@ -707,7 +692,16 @@ fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, Sq
     }
 }
 
-/// Everything that has an owner, but for the database.
+fn all_databases(catalog: &StatementCatalog) -> impl Iterator<Item = Object> {
+    catalog.view.databases().map(|of| Object {
+        name: ObjectName::Database(of.id),
+        class: ObjectClass::Database,
+        oid: of.id.0,
+        shown: of.name.clone(),
+    })
+}
+
+/// Everything in the current database that has an owner.
 fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
     let relation = |namespace: &str, name: &str, class, oid| Object {
         name: ObjectName::Relation { namespace: namespace.to_owned(), name: name.to_owned() },
@@ -732,6 +726,7 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
         let oid = if is_new { 0 } else { object.oid };
         all.push(match object.kind {
             ObjectKind::Trigger(_) => continue,
+            ObjectKind::View(_) if object.materialized().is_some() => continue,
             ObjectKind::Routine(_) => routine_object(&object, catalog),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
             ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
@@ -754,13 +749,12 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
         return Err(refused("drop objects"));
     }
     let (mut commands, mut last) = (Vec::new(), Vec::new());
-    let database =
-        Object { name: ObjectName::Database, class: ObjectClass::Database, oid: DATABASE_OID, shown: String::new() };
-    for object in all_objects(catalog).into_iter().chain([database]) {
+
+    for object in all_objects(catalog).into_iter().chain(all_databases(catalog)) {
         let access = catalog.view.access(object.oid);
         if object.oid != 0
             && object.oid != PUBLIC_SCHEMA_OID
-            && object.oid != DATABASE_OID
+            && object.class != ObjectClass::Database
             && roles.contains(&access.owner)
         {
             let table = catalog.view.tables().find(|table| table.id.0 == object.oid);

@@ -70,7 +70,7 @@ impl Relations for GenericCatalog<'_> {
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        let table = self.catalog.resolve(&name)?;
+        let table = self.catalog.resolve(&name).filter(|table| self.catalog.is_populated(table.id))?;
         // A plan contains the labels of enum types, which may change without the table.
         if table.schema.columns.iter().any(|column| column.modifier.and_then(Modifier::type_oid).is_some()) {
             return None;

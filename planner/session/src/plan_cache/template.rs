@@ -119,7 +119,8 @@ impl Template {
 
     /// Whether none of its tables was dropped, after which the template can never be valid again.
     pub(crate) fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
-        self.tables.0.iter().all(|(_, table)| catalog.view.table(table.id).is_some())
+        let whole = catalog.view.whole();
+        self.tables.0.iter().all(|(_, table)| whole.table(table.id).is_some())
     }
 
     pub(crate) fn columns(&self) -> &[OutputColumn] {

@@ -158,7 +158,7 @@ impl Session {
         // A text that cannot be read back could not even be dropped.
         Routine::parse(&definition)?;
         let kind = ObjectKind::Routine(StoredRoutine { name, definition });
-        Ok(Object { oid: 0, namespace: schema.unwrap_or_default(), name: routine.signature(), kind })
+        Ok(Object::new(schema.unwrap_or_default(), routine.signature(), kind))
     }
 }
 

@@ -17,12 +17,15 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_OBJECT, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT,
+};
 use meridian_proto::table_lock::LockMode;
 
 use super::dependents::qualify_calls;
 use super::frame::{Frame, Variable};
 use crate::ddl::named_column;
+use crate::dml::constraint_checker::has_references;
 use crate::session::Session;
 
 impl Session {
@@ -106,11 +109,14 @@ impl Session {
         }
         let mode = match change {
             TriggerChange::Comment(_) => None,
-            TriggerChange::Enable(_) => Some(LockMode::ShareRowExclusive),
+            TriggerChange::Enable { .. } => Some(LockMode::ShareRowExclusive),
             TriggerChange::Drop { .. } | TriggerChange::Rename(_) => Some(LockMode::AccessExclusive),
         };
         if let Some(mode) = mode {
             self.lock_definition(&table, mode, catalog, &self.code.cancel()).await?;
+        }
+        if let TriggerChange::Enable { is_on, is_all: true } = change {
+            self.switch_foreign_keys(&table, *is_on, catalog).await?;
         }
         for (object, trigger) in
             catalog.triggers().filter(|(_, of)| of.table == table.id && name.is_none_or(|name| name == of.name))
@@ -119,7 +125,7 @@ impl Session {
             match change {
                 TriggerChange::Drop { .. } => self.keep(Command::DropObject { oid: object.oid }),
                 TriggerChange::Comment(text) => self.keep_comment(object.oid, text),
-                TriggerChange::Enable(is_enabled) => {
+                TriggerChange::Enable { is_on: is_enabled, .. } => {
                     self.keep(altered(Trigger { is_enabled: *is_enabled, ..trigger.clone() }))
                 }
                 TriggerChange::Rename(name) if find(catalog, &table, name).is_some() => Err(exists(name, &table)),
@@ -127,6 +133,26 @@ impl Session {
             }?;
         }
         Ok(())
+    }
+
+    /// PostgreSQL enforces foreign keys by triggers, which only a superuser may switch.
+    async fn switch_foreign_keys(
+        &mut self,
+        table: &Table,
+        is_on: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let has_keys = has_references(table, catalog);
+        if has_keys && !catalog.actor.is_superuser {
+            let message = format!("permission denied: the foreign keys of \"{}\" are system triggers", table.name);
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("Use USER in place of ALL."));
+        }
+        let skips_foreign_keys = has_keys && !is_on;
+        if skips_foreign_keys == table.skips_foreign_keys {
+            return Ok(());
+        }
+        let (table, _) = self.definition(table.id).await?;
+        self.keep_table(Table { skips_foreign_keys, ..table })
     }
 
     /// The triggers that name a column, each as it would be if the column were called `to`.
@@ -175,7 +201,13 @@ fn find(catalog: &StatementCatalog, table: &Table, name: &str) -> Option<u32> {
 
 fn stored(oid: u32, trigger: Trigger, table: &Table) -> Object {
     let name = trigger.object_name();
-    Object { oid, namespace: table.namespace.clone(), name, kind: ObjectKind::Trigger(trigger) }
+    Object {
+        oid,
+        database: table.database,
+        namespace: table.namespace.clone(),
+        name,
+        kind: ObjectKind::Trigger(trigger),
+    }
 }
 
 fn exists(name: &str, table: &Table) -> SqlError {

@@ -16,7 +16,7 @@ use meridian_planner_catalog::routines::datum::{Datum, Type};
 use meridian_planner_catalog::routines::function::{Calls, Results};
 use meridian_planner_catalog::routines::lookup::INTERNAL;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_catalog::timescale::catalog_functions::{call_of, is_backup_policy};
+use meridian_planner_catalog::timescale::catalog_functions::call_of;
 use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
 use meridian_planner_syntax::routines::program::Sql;
@@ -164,7 +164,7 @@ impl Session {
         let (catalog, mut arguments) = self.arguments_of(call, parameters).await?;
         let id = self.convert(arguments.remove(0), &SqlType::Int4.into())?;
         let job = catalog.own_job(id.as_integer(), "run")?;
-        if job.action.is_none() || is_backup_policy(&job) {
+        if job.action.is_none() || job.is_backup_policy() {
             // A policy gets no transaction around it, but the argument may have opened one.
             let running = std::mem::take(&mut self.code.running);
             let result = self.run_text(&call_of(&job, &catalog.view).0).await;

@@ -167,6 +167,11 @@ impl Code {
         self.host.expects_writes.load(Ordering::Relaxed) || self.level.pending.iter().any(|(id, _)| *id == table)
     }
 
+    /// Whether the running statement is one of a routine or a DO block.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.level.depth > 0
+    }
+
     pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
         let refusal = || {
             SqlError::new(

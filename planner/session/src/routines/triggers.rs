@@ -136,6 +136,9 @@ impl Session {
         table: &Arc<Table>,
         write: Write<'_>,
     ) -> Result<(), SqlError> {
+        if matches!(write, Write::Truncate) {
+            catalog.check_not_materialized(table)?;
+        }
         if !self.code.running.may_fire || catalog.triggers().next().is_none() {
             return Ok(());
         }

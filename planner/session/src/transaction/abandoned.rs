@@ -3,7 +3,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Refusal;
-use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, TRANSACTION_RESOLUTION_UNKNOWN};
+use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, DATABASE_DROPPED, TRANSACTION_RESOLUTION_UNKNOWN};
 
 use super::open::Extent;
 use super::temporary::Temporary;
@@ -44,6 +44,10 @@ impl Session {
     }
 
     fn reason_to_end(&self) -> Option<SqlError> {
+        // The session came in after DROP DATABASE had looked for sessions, or its node counted as dead then.
+        if self.gateway.cluster.catalog.current().database(self.database_id()).is_none() {
+            return Some(SqlError::new(DATABASE_DROPPED, "terminating connection because its database was dropped"));
+        }
         self.is_abandoned.then(|| {
             SqlError::new(ADMIN_SHUTDOWN, "terminating connection because its access node was taken for dead")
                 .with_detail("The session's temporary tables and uncommitted schema changes were dropped.")

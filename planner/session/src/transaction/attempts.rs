@@ -85,6 +85,8 @@ impl Session {
             | Statement::CreateTable(_)
             | Statement::CreateTableAs(_)
             | Statement::Continuous(_)
+            | Statement::CreateMaterialized(_)
+            | Statement::RefreshMaterialized { .. }
             | Statement::DropTable { .. }
             | Statement::AlterTable(_)
             | Statement::AlterCompression(_)
@@ -106,7 +108,9 @@ impl Session {
             | Statement::ComputedCall(_)
             | Statement::CreateExtension { .. }
             | Statement::CreateHypertable(_)
+            | Statement::Database(_)
             | Statement::Deallocate { .. }
+            | Statement::DropExtensions { .. }
             | Statement::Declare(_)
             | Statement::DiscardAll
             | Statement::Execute { .. }
@@ -227,7 +231,7 @@ fn has_lost_race(statement: &Statement, error: &SqlError) -> bool {
     matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE)
         && match statement {
             Statement::CreateObject(create) => create.if_not_exists,
-            Statement::CreateTableAs(create) => create.if_not_exists,
+            Statement::CreateTableAs(create) | Statement::CreateMaterialized(create) => create.if_not_exists,
             _ => false,
         }
 }

@@ -36,8 +36,11 @@ impl Session {
         let invalid = || SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid snapshot identifier: \"{id}\""));
         // A made-up timestamp would show deleted rows.
         let sessions = self.gateway.activity.peers.as_ref().ok_or_else(invalid)?.sessions().await?;
-        let is_exported = sessions.iter().any(|session| session.exported_snapshot.as_deref() == Some(id));
-        let (snapshot, version, time) = parse(id).filter(|_| is_exported).ok_or_else(invalid)?;
+        let exporter = sessions.iter().find(|session| session.exported_snapshot.as_deref() == Some(id));
+        if exporter.is_some_and(|session| session.database != self.database_id().wire()) {
+            return Err(SqlError::unsupported("cannot import a snapshot from a different database"));
+        }
+        let (snapshot, version, time) = parse(id).filter(|_| exporter.is_some()).ok_or_else(invalid)?;
         if let Some(time) = time {
             self.read_at(TimeMark { time, snapshot, version })?;
         }

@@ -15,16 +15,16 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::panics::caught;
 use meridian_planner_session::Session;
-use meridian_proto::role::Role;
 use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::pg::{DATABASE, Door, Ended, Failure, Held, Peer, Running};
+use super::pg::{Door, Ended, Failure, Held, Peer, Permit, Running};
 
 /// Size of the secret for cancel requests on the SQL port. No client learns it, and none must guess it.
 const SECRET_BYTES: usize = 32;
@@ -32,7 +32,7 @@ const SECRET_BYTES: usize = 32;
 /// An authenticated request.
 pub struct Caller {
     pub door: Arc<Door>,
-    pub role: Arc<Role>,
+    pub permit: Permit,
     pub peer: Arc<Peer>,
     pub cancel: Arc<CancellationToken>,
     /// The request's share of the memory for messages.
@@ -44,7 +44,7 @@ pub struct Caller {
 /// The session of a running call.
 pub struct Call {
     pub door: Arc<Door>,
-    pub role: Arc<Role>,
+    pub permit: Permit,
     pub session: Session,
     pub cancel: CancellationToken,
 }
@@ -69,7 +69,7 @@ impl Caller {
         let guard = cancel.clone().drop_guard();
         let task = tokio::spawn(async move {
             let registered = self.door.registry.register(SECRET_BYTES);
-            let mut call = Call::open(&self.door, &self.role, cancel.clone())?;
+            let mut call = Call::open(&self.door, self.permit.clone(), cancel.clone())?;
             call.session.identify(registered.pid, self.peer.address);
             call.session.attach_link(registered.link(self.peer.encryption.clone()));
             let running =
@@ -88,13 +88,19 @@ impl Caller {
 }
 
 impl Call {
-    fn open(door: &Arc<Door>, role: &Arc<Role>, cancel: CancellationToken) -> Result<Self, SqlError> {
-        let context = Arc::clone(&door.context);
-        let mut session = Session::new(context, role.name.clone(), DATABASE.to_owned(), role.settings.clone())?;
-        if !role.is_superuser {
-            session.begin_limited();
-        }
-        Ok(Self { door: Arc::clone(door), role: Arc::clone(role), session, cancel })
+    fn open(door: &Arc<Door>, permit: Permit, cancel: CancellationToken) -> Result<Self, SqlError> {
+        let session = permit.open(&door.context, Vec::new())?;
+        Ok(Self { door: Arc::clone(door), permit, session, cancel })
+    }
+
+    /// This node's newest catalog of the call's database.
+    pub fn catalog(&self) -> Arc<CatalogView> {
+        self.door.context.cluster.catalog.current().of_database(self.permit.database.id)
+    }
+
+    /// The catalog of the call's database with all changes that any access node has acknowledged.
+    pub async fn newest_catalog(&mut self) -> Result<Arc<CatalogView>, SqlError> {
+        Ok(self.door.newest_catalog().await?.of_database(self.permit.database.id))
     }
 }
 

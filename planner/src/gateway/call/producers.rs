@@ -14,6 +14,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_client::v1::{BatchId, IngestResponse};
 use meridian_planner_base::error::SqlError;
+use meridian_proto::database::Database;
 use meridian_proto::role::{BOOTSTRAP, Role};
 use meridian_proto::sqlstate::{
     DUPLICATE_SCHEMA, DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Call;
-use crate::gateway::pg::Door;
+use crate::gateway::pg::{Door, Permit};
 
 const SCHEMA: &str = "_meridian";
 const TABLE: &str = "producers";
@@ -82,7 +83,13 @@ impl Call {
         };
         let rejected = ScalarValue::from(response.rejected.len() as i64);
         let response = ScalarValue::Binary(Some(response.encode_to_vec()));
-        Ok(vec![i64::from(self.role.id.0).into(), id.producer.as_str().into(), sequence.into(), rejected, response])
+        Ok(vec![
+            i64::from(self.permit.role.id.0).into(),
+            id.producer.as_str().into(),
+            sequence.into(),
+            rejected,
+            response,
+        ])
     }
 
     /// Callers have no privileges on the table, so that none can read or reset the producers of another role.
@@ -94,17 +101,17 @@ impl Call {
     }
 
     async fn create_producers(&mut self) -> Result<(), SqlError> {
-        if has_producers(&self.door.context.cluster.catalog.current())? {
+        if has_producers(&self.catalog())? {
             return Ok(());
         }
         for statement in CREATE {
-            match maintain(&self.door, statement, &self.cancel).await {
+            match maintain(&self.door, &self.permit.database, statement, &self.cancel).await {
                 // IF NOT EXISTS does not cover a creation at the same moment.
                 Err(error) if matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE) => {}
                 created => created?,
             }
         }
-        if !has_producers(&*self.door.newest_catalog().await?)? {
+        if !has_producers(&*self.newest_catalog().await?)? {
             return Err(SqlError::new(SERIALIZATION_FAILURE, format!("table {SCHEMA}.{TABLE} is being created")));
         }
         Ok(())
@@ -115,10 +122,13 @@ impl Call {
 pub async fn expire(door: Arc<Door>) {
     let mut ticks = tokio::time::interval(EXPIRE_EVERY);
     while door.closing.run_until_cancelled(ticks.tick()).await.is_some() {
-        if door.newest_catalog().await.and_then(|view| has_producers(&view)) == Ok(true)
-            && let Err(error) = maintain(&door, EXPIRE, &door.closing).await
-        {
-            warn!(%error, "old records of producers are not deleted yet");
+        let Ok(view) = door.newest_catalog().await else { continue };
+        for database in view.databases() {
+            if has_producers(&view.of_database(database.id)) == Ok(true)
+                && let Err(error) = maintain(&door, database, EXPIRE, &door.closing).await
+            {
+                warn!(%error, database = database.name, "old records of producers are not deleted yet");
+            }
         }
     }
 }
@@ -137,8 +147,15 @@ fn has_producers(view: &CatalogView) -> Result<bool, SqlError> {
 }
 
 /// Runs a statement as the table's owner, outside of the caller's transaction.
-async fn maintain(door: &Arc<Door>, sql: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
-    let mut call = Call::open(door, &owner(door)?, cancel.child_token())?;
+/// The settings of the database are left out, since its owner could make that superuser run other code by them.
+async fn maintain(
+    door: &Arc<Door>,
+    database: &Database,
+    sql: &str,
+    cancel: &CancellationToken,
+) -> Result<(), SqlError> {
+    let permit = Permit { role: owner(door)?, database: Arc::new(Database::new(database.id, &database.name)) };
+    let mut call = Call::open(door, permit, cancel.child_token())?;
     let done = call.execute(sql, Vec::new()).await;
     call.session.close().await;
     done.map(drop)

@@ -64,7 +64,7 @@ fn ingest(request: Request<IngestRequest>) -> Pending<IngestResponse> {
 }
 
 async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse, SqlError> {
-    let table = Name::parse(&request.table)?;
+    let table = Name::parse_in(call.session.database(), &request.table)?;
     let rows = decode_stream(request.rows)?.ok_or_else(|| malformed("the request has no rows"))?;
     let mut response = IngestResponse { rows_written: rows.num_rows() as u64, ..IngestResponse::default() };
     call.session.begin_implicit().await;

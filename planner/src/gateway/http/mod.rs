@@ -29,7 +29,8 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_proto::sqlstate::{
-    INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED,
+    INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_CATALOG_NAME, INVALID_SCHEMA_NAME,
+    PROGRAM_LIMIT_EXCEEDED,
 };
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -156,7 +157,7 @@ pub fn response_of(error: SqlError) -> Response {
     let (status, code) = match (error.sqlstate.as_str(), error.sqlstate.get(..2).unwrap_or_default()) {
         (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
         (INSUFFICIENT_PRIVILEGE, _) => (StatusCode::FORBIDDEN, "forbidden"),
-        (INVALID_SCHEMA_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
+        (INVALID_SCHEMA_NAME | INVALID_CATALOG_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
         (PROGRAM_LIMIT_EXCEEDED, _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
         (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
         (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),

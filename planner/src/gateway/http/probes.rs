@@ -6,12 +6,13 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use meridian_planner_base::error::SqlError;
+use meridian_proto::database::MAIN_NAME;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::write::schema_of;
-use crate::gateway::pg::Door;
+use crate::gateway::pg::{Destination, Door};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The wait for the meta group, after which the node counts as unable to write. Clients give up after 5 to 10 s.
@@ -36,13 +37,19 @@ pub async fn answer(door: &Door, path: &str) -> Option<Response> {
     Some(json_response(code, &body))
 }
 
-/// Answers InfluxQL's CREATE DATABASE. It creates no schema: Telegraf sends it at every start, and its points would
+/// Answers InfluxQL's CREATE DATABASE. It creates nothing: Telegraf sends it at every start, and its points would
 /// leave the tables that they have in `public`.
 pub async fn create_database(door: &Door, query: &str) -> Result<Response, SqlError> {
     let message = "/query takes only CREATE DATABASE: read points with SQL";
     let database = created_database(query).ok_or_else(|| SqlError::new(SYNTAX_ERROR, message))?;
-    let schema = schema_of(database, &*door.newest_catalog().await?);
-    let text = format!("points of database \"{database}\" go to schema \"{schema}\"");
+    let (view, bucket) = (door.newest_catalog().await?, Destination::Bucket(database.to_owned()));
+    let text = match view.database_by_name(bucket.name(&view))? {
+        main if main.name == MAIN_NAME => format!(
+            "points of database \"{database}\" go to schema \"{}\"",
+            schema_of(database, &view.of_database(main.id))
+        ),
+        other => format!("points of database \"{database}\" go to the SQL database \"{}\"", other.name),
+    };
     let result = json!({ "statement_id": 0, "messages": [{ "level": "info", "text": text }] });
     Ok(json_response(StatusCode::OK, &json!({ "results": [result] })))
 }

@@ -9,6 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
+use meridian_proto::database::MAIN_NAME;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, SERIALIZATION_FAILURE, TOO_MANY_COLUMNS, UNDEFINED_COLUMN,
@@ -44,9 +45,9 @@ struct Prepared {
 pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<(), SqlError> {
     let schema = match (wishes.schema, &wishes.database) {
         (Some(schema), _) => schema,
-        (None, Some(database)) => {
-            let view = call.door.newest_catalog().await?;
-            let schema = schema_of(database, &view);
+        (None, Some(bucket)) if !is_database(bucket, call.session.database()) => {
+            let view = call.newest_catalog().await?;
+            let schema = schema_of(bucket, &view);
             // Released versions ignored the database, and their senders must go on writing to the same tables.
             let is_older = |name: String| {
                 let has_no_series = |table: &Arc<Table>| !Layout::of(points.protocol, Some(table)).has_series;
@@ -55,7 +56,7 @@ pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<()
             };
             if points.groups.iter().any(|group| is_older(shortened(&group.table))) { PUBLIC } else { schema }.to_owned()
         }
-        (None, None) => PUBLIC.to_owned(),
+        (None, _) => PUBLIC.to_owned(),
     };
     for _ in 1..ATTEMPTS {
         match attempt(call, &schema, &points, wishes.accepts_partial).await {
@@ -64,6 +65,11 @@ pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<()
         }
     }
     attempt(call, &schema, &points, wishes.accepts_partial).await
+}
+
+/// Whether a bucket has chosen the call's database, and so names no schema.
+fn is_database(bucket: &str, database: &str) -> bool {
+    database != MAIN_NAME && (bucket == database || bucket.split('/').next() == Some(database))
 }
 
 /// The schema with the name of a database, or else `public`. A bucket may name a retention policy after a slash.
@@ -128,7 +134,7 @@ async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group
             continue;
         }
         let sql = match loaded {
-            Err(error) if error.sqlstate == UNDEFINED_TABLE => create_table(protocol, name, group, &view(call))?,
+            Err(error) if error.sqlstate == UNDEFINED_TABLE => create_table(protocol, name, group, &call.catalog())?,
             Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(name, &fitted)?,
             result => return result.map(drop),
         };
@@ -162,12 +168,8 @@ async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> 
     Ok(())
 }
 
-fn view(call: &Call) -> Arc<CatalogView> {
-    call.door.context.cluster.catalog.current()
-}
-
 fn table_now(call: &Call, name: &Name) -> Option<Arc<Table>> {
-    view(call).table_by_name(name.schema.as_deref()?, &name.name).cloned()
+    call.catalog().table_by_name(name.schema.as_deref()?, &name.name).cloned()
 }
 
 fn changed(table: &Name) -> SqlError {

@@ -11,10 +11,12 @@ use meridian_planner_base::password::Verifier;
 use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_session::context::GatewayContext;
+use meridian_planner_session::session::Session;
+use meridian_proto::database::Database;
 use meridian_proto::role::{BOOTSTRAP_NAME, Privileges, Role};
 use meridian_proto::sqlstate::{
-    INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_CATALOG_NAME, INVALID_PASSWORD,
-    TOO_MANY_CONNECTIONS,
+    CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_PASSWORD,
+    OBJECT_NOT_IN_PREREQUISITE_STATE, TOO_MANY_CONNECTIONS,
 };
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -26,10 +28,28 @@ use super::tls::{Identity, Tls};
 use super::wire::Wire;
 use super::{Door, sasl};
 
-/// The only database.
-pub const DATABASE: &str = "meridian";
-/// Longest wait for the newest roles. Without a quorum, clients come in by the known ones and hear what is wrong.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest wait for the newest roles and databases. It outlasts an election, so that only a lost quorum refuses logins.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A role that may open sessions in a database.
+#[derive(Clone)]
+pub struct Permit {
+    pub role: Arc<Role>,
+    pub database: Arc<Database>,
+}
+
+impl Permit {
+    /// Opens a session. `settings` are the client's, which override those of its role and its database.
+    pub fn open(&self, context: &Arc<GatewayContext>, settings: Vec<(String, String)>) -> Result<Session, SqlError> {
+        let (role, stored) = (&self.role, self.database.settings_of(&self.role));
+        let startup = stored.iter().cloned().chain(settings).collect();
+        let mut session = Session::new(Arc::clone(context), role.name.clone(), &self.database, startup)?;
+        if !role.is_superuser {
+            session.begin_limited(&stored)?;
+        }
+        Ok(session)
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct AdmissionOptions {
@@ -91,18 +111,19 @@ impl Admission {
     }
 }
 
-/// Checks a client's rule, password and role. Returns the role.
+/// Checks a client's rule, password, role and database.
 pub async fn authorize(
     door: &Arc<Door>,
     wire: &mut Wire,
     peer: SocketAddr,
     user: &str,
     database: &str,
-) -> Result<Arc<Role>, Ended> {
+) -> Result<Permit, Ended> {
     let (address, certified) = (peer.ip().to_canonical(), wire.tls().and_then(Tls::certified_role));
     let visitor =
         Visitor { address, is_encrypted: wire.tls().is_some(), certified: certified.as_deref(), database, user };
-    let login = Login::begin(&door.admission, &door.context, visitor).await;
+    let view = newest(&door.context.cluster).await.map_err(Ended::Fatal)?;
+    let login = Login::begin(&door.admission, &door.context, view, visitor);
     let is_proven = match login.verifier() {
         Some(verifier) => sasl::login(wire, verifier, door.admission.throttle.pace(address)).await?,
         None => false,
@@ -121,8 +142,12 @@ pub(crate) struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    pub(crate) async fn begin(admission: &'a Admission, context: &'a GatewayContext, visitor: Visitor<'a>) -> Self {
-        let view = newest(&context.cluster).await;
+    pub(crate) fn begin(
+        admission: &'a Admission,
+        context: &'a GatewayContext,
+        view: Arc<CatalogView>,
+        visitor: Visitor<'a>,
+    ) -> Self {
         let role = view.role_by_name(visitor.user);
         let is_member = |group: &str| {
             let both = role_id(&view, group).ok().zip(role.as_ref());
@@ -144,7 +169,7 @@ impl<'a> Login<'a> {
     }
 
     /// Decides, and writes the audit log. `is_proven` tells whether the password fits the verifier.
-    pub(crate) fn finish(self, is_proven: bool) -> Result<Arc<Role>, SqlError> {
+    pub(crate) fn finish(self, is_proven: bool) -> Result<Permit, SqlError> {
         let Visitor { address, is_encrypted, certified, user, .. } = self.visitor;
         let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
         match &decided {
@@ -159,7 +184,7 @@ impl<'a> Login<'a> {
     }
 
     /// Decides again for a connection that has logged in before. Only a refusal is logged.
-    pub(crate) fn repeat(self, is_proven: bool) -> Result<Arc<Role>, SqlError> {
+    pub(crate) fn repeat(self, is_proven: bool) -> Result<Permit, SqlError> {
         let Visitor { address, user, .. } = self.visitor;
         let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
         decided.inspect_err(|error| info!(target: "audit", %address, user, reason = error.message, "login refused"))
@@ -188,19 +213,24 @@ impl<'a> Login<'a> {
         Err(SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message))
     }
 
-    fn check_role(&self) -> Result<Arc<Role>, SqlError> {
+    fn check_role(&self) -> Result<Permit, SqlError> {
         let missing = || {
             SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, format!("role \"{}\" does not exist", self.visitor.user))
         };
         let role = self.role.clone().ok_or_else(missing)?;
-        check_limits(self.context, &self.view, &role, self.visitor.database)?;
-        Ok(role)
+        let database = check_limits(self.context, &self.view, &role, self.visitor.database)?;
+        Ok(Permit { role, database })
     }
 }
 
-/// The catalog with roles that another access node has changed a moment ago.
-async fn newest(cluster: &Cluster) -> Arc<CatalogView> {
-    cluster.confirmed_view(Instant::now() + CONFIRM_TIMEOUT).await.unwrap_or_else(|_| cluster.catalog.current())
+/// The catalog with roles that another access node has changed a moment ago. Without a quorum the login fails,
+/// since only that makes a driver try its next host.
+pub(super) async fn newest(cluster: &Cluster) -> Result<Arc<CatalogView>, SqlError> {
+    cluster.confirmed_view(Instant::now() + CONFIRM_TIMEOUT).await.map_err(|refusal| {
+        SqlError::new(CANNOT_CONNECT_NOW, "this access node reaches no quorum of the meta group")
+            .with_detail(refusal.to_string())
+            .with_hint("Connect to another access node, or try again later.")
+    })
 }
 
 fn valid_verifier(role: &Role) -> Option<Verifier> {
@@ -208,7 +238,12 @@ fn valid_verifier(role: &Role) -> Option<Verifier> {
     role.verifier.as_deref().filter(|_| is_valid).and_then(Verifier::parse)
 }
 
-fn check_limits(context: &GatewayContext, view: &CatalogView, role: &Role, database: &str) -> Result<(), SqlError> {
+fn check_limits(
+    context: &GatewayContext,
+    view: &CatalogView,
+    role: &Role,
+    database: &str,
+) -> Result<Arc<Database>, SqlError> {
     let name = &role.name;
     if !role.can_login {
         return Err(SqlError::new(
@@ -216,10 +251,12 @@ fn check_limits(context: &GatewayContext, view: &CatalogView, role: &Role, datab
             format!("role \"{name}\" is not permitted to log in"),
         ));
     }
-    if database != DATABASE {
-        return Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{database}\" does not exist")));
+    let found = view.database_by_name(database)?;
+    if !found.allows_connections {
+        let message = format!("database \"{database}\" is not currently accepting connections");
+        return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
-    let access = view.access(meridian_proto::role::DATABASE_OID);
+    let access = view.access(found.id.0);
     let (held, _) = Actor::of_role(view, role).privileges(&access, meridian_proto::role::ObjectClass::Database);
     if !held.has(Privileges::CONNECT) {
         let detail = "User does not have CONNECT privilege.";
@@ -230,5 +267,9 @@ fn check_limits(context: &GatewayContext, view: &CatalogView, role: &Role, datab
     if role.connections_max.is_some_and(|max| open() >= max as usize) && !role.is_superuser {
         return Err(SqlError::new(TOO_MANY_CONNECTIONS, format!("too many connections for role \"{name}\"")));
     }
-    Ok(())
+    let open = || context.activity.clients().iter().filter(|(_, client)| client.database == found.id).count();
+    if found.connections_max.is_some_and(|max| open() >= max as usize) && !role.is_superuser {
+        return Err(SqlError::new(TOO_MANY_CONNECTIONS, format!("too many connections for database \"{database}\"")));
+    }
+    Ok(Arc::clone(found))
 }

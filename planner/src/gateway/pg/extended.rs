@@ -385,7 +385,10 @@ fn check_columns(told: Option<&[OutputColumn]>, now: &[OutputColumn]) -> Result<
         told.len() == now.len() && told.iter().zip(now).all(|(a, b)| a.type_oid() == b.type_oid())
     };
     match told {
-        Some(told) if !same(told) => Err(SqlError::unsupported("cached plan must not change result type")),
+        // JDBC and asyncpg prepare the statement again only if the error names this routine.
+        Some(told) if !same(told) => {
+            Err(SqlError::unsupported("cached plan must not change result type").with_routine("RevalidateCachedQuery"))
+        }
         _ => Ok(()),
     }
 }

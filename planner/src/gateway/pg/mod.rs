@@ -51,13 +51,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-pub(super) use self::admission::DATABASE;
+pub(super) use self::admission::Permit;
 pub use self::admission::{Admission, AdmissionOptions};
 use self::budget::Budget;
 pub(super) use self::budget::{Held, SHARE_BYTES, STALL_MAX};
 pub(super) use self::cancel::Running;
 use self::cancel::{Cause, Registry};
 pub(super) use self::failure::{Ended, Failure};
+pub(super) use self::peer::Destination;
 pub(super) use self::peer::Peer;
 pub(super) use self::tls::HANDSHAKE;
 pub use self::waiting_room::WaitingRoom;

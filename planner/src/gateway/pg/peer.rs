@@ -7,7 +7,8 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::password::Verifier;
 use meridian_planner_session::session::meta_deadline;
-use meridian_proto::role::Role;
+use meridian_proto::FIRST_OID;
+use meridian_proto::database::MAIN_NAME;
 use meridian_proto::wire::SessionEncryption;
 use rustls::CommonState;
 use subtle::ConstantTimeEq;
@@ -16,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 use super::Door;
 use super::access_rules::Visitor;
-use super::admission::{DATABASE, Login};
+use super::admission::{Login, Permit, newest};
 use super::tls::{Identity, encryption};
 
 /// The other end of a connection.
@@ -29,6 +30,28 @@ pub struct Peer {
     audited: OnceLock<String>,
 }
 
+/// The database that a request asks for.
+pub enum Destination {
+    Named(String),
+    /// InfluxDB's database or bucket. Released versions took any name here, and wrote to the one database they had.
+    Bucket(String),
+}
+
+impl Destination {
+    /// A bucket means a database only if a user has created that. It may name a retention policy after a slash.
+    pub fn name<'a>(&'a self, view: &CatalogView) -> &'a str {
+        let is_created = |name: &&str| view.database_by_name(name).is_ok_and(|database| database.id.0 >= FIRST_OID);
+        match self {
+            Self::Named(name) => name,
+            Self::Bucket(name) => [Some(name.as_str()), name.split('/').next()]
+                .into_iter()
+                .flatten()
+                .find(is_created)
+                .unwrap_or(MAIN_NAME),
+        }
+    }
+}
+
 impl Peer {
     pub fn new(address: SocketAddr, tls: Option<&CommonState>) -> Self {
         Self { address, encryption: tls.map(encryption), proven: Mutex::default(), audited: OnceLock::new() }
@@ -37,15 +60,22 @@ impl Peer {
 
 impl Door {
     /// Checks one request, so that a changed password or rule also holds for open connections.
-    pub async fn authorize_call(&self, peer: &Peer, user: &str, password: String) -> Result<Arc<Role>, SqlError> {
+    pub async fn authorize_call(
+        &self,
+        peer: &Peer,
+        user: &str,
+        password: String,
+        destination: &Destination,
+    ) -> Result<Permit, SqlError> {
+        let view = newest(&self.context.cluster).await?;
         let visitor = Visitor {
             address: peer.address.ip().to_canonical(),
             is_encrypted: peer.encryption.is_some(),
             certified: peer.encryption.as_ref().and_then(|encryption| encryption.client_name.as_deref()),
-            database: DATABASE,
+            database: destination.name(&view),
             user,
         };
-        let login = Login::begin(&self.admission, &self.context, visitor).await;
+        let login = Login::begin(&self.admission, &self.context, view, visitor);
         let is_proven = match login.verifier() {
             Some(verifier) => self.prove(peer, verifier, password).await?,
             None => false,
@@ -53,7 +83,7 @@ impl Door {
         if peer.audited.get().is_some_and(|audited| audited == user) {
             return login.repeat(is_proven);
         }
-        login.finish(is_proven).inspect(|role| drop(peer.audited.set(role.name.clone())))
+        login.finish(is_proven).inspect(|permit| drop(peer.audited.set(permit.role.name.clone())))
     }
 
     async fn prove(&self, peer: &Peer, verifier: Verifier, password: String) -> Result<bool, SqlError> {

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use bytes::BufMut;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_session::Session;
-use meridian_proto::role::Role;
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INVALID_AUTHORIZATION_SPECIFICATION, TOO_MANY_CONNECTIONS};
 use meridian_proto::wire::SignalSessionRequest;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::admission::authorize;
+use super::admission::{Permit, authorize};
 use super::cancel::{CANCEL_REQUEST, Registered};
 use super::failure::{Ended, violation};
 use super::frontend::utf8;
@@ -41,26 +40,26 @@ pub struct Admitted {
 pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<Admitted>, Ended> {
     let _pending = door.admission.throttle.enter(peer.ip().to_canonical()).map_err(Ended::Fatal)?;
     let talk = timeout(door.admission.login_timeout, talk(door, wire, peer));
-    let (startup, role) = tokio::select! {
+    let (startup, permit) = tokio::select! {
         () = door.closing.cancelled() => return Err(Ended::Fatal(going_down())),
         talked = talk => match talked.map_err(|_| Ended::Closed)?? {
             Some(talked) => talked,
             None => return Ok(None),
         },
     };
-    enter(door, wire, peer, startup, &role).map(Some).map_err(Ended::Fatal)
+    enter(door, wire, peer, startup, &permit).map(Some).map_err(Ended::Fatal)
 }
 
 /// Everything that waits for the client: encryption, its first packet, its password.
-async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<(Startup, Arc<Role>)>, Ended> {
+async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<(Startup, Permit)>, Ended> {
     match negotiate(wire, door.admission.identity.as_ref()).await? {
         Opening::Cancel { pid, secret } => {
             cancel(door, &SignalSessionRequest { pid, terminates: false, secret: Some(secret) }).await;
             Ok(None)
         }
         Opening::Startup(startup) => {
-            let role = authorize(door, wire, peer, &startup.user, &startup.database).await?;
-            Ok(Some((startup, role)))
+            let permit = authorize(door, wire, peer, &startup.user, &startup.database).await?;
+            Ok(Some((startup, permit)))
         }
     }
 }
@@ -204,19 +203,14 @@ fn enter(
     wire: &mut Wire,
     peer: SocketAddr,
     startup: Startup,
-    role: &Role,
+    permit: &Permit,
 ) -> Result<Admitted, SqlError> {
     if door.counters.connections_open.get() >= door.connections_max as u64 {
         return Err(too_many());
     }
     debug!(%peer, user = startup.user, database = startup.database, "client comes in");
-    let Startup { version, user, database, settings, unknown } = startup;
-    // The client's settings override the defaults of its role.
-    let settings = role.settings.iter().cloned().chain(settings).collect();
-    let mut session = Session::new(Arc::clone(&door.context), user, database, settings)?;
-    if !role.is_superuser {
-        session.begin_limited();
-    }
+    let Startup { version, settings, unknown, .. } = startup;
+    let mut session = permit.open(&door.context, settings)?;
     let granted = grant_version(version);
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
     let registered = door.registry.register(secret_bytes);

@@ -1,14 +1,16 @@
-//! The role and password of a request, in the forms that the clients of each protocol send.
+//! The role, password and database of a request, in the forms that the clients of each protocol send.
 
 use axum::http::header::{AUTHORIZATION, ORIGIN};
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::database::MAIN_NAME;
 use meridian_proto::role::BOOTSTRAP_NAME;
-use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_CATALOG_NAME};
 
 use crate::gateway::http::parameter;
+use crate::gateway::pg::Destination;
 
 /// A request without credentials asks for the first superuser without a password, which only a `trust` rule grants.
 pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
@@ -27,6 +29,24 @@ pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
         )
     };
     read_header(header.as_bytes()).ok_or_else(invalid)
+}
+
+/// gRPC allows only ASCII in a header, unless its name ends in `-bin` and its value is in Base64.
+pub fn destination(head: &Parts) -> Result<Destination, SqlError> {
+    let bytes = match (head.headers.get("database-bin"), head.headers.get("database")) {
+        (Some(encoded), _) => {
+            Some(encoded.to_str().ok().and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok()))
+        }
+        (None, plain) => plain.map(|name| Some(name.as_bytes().to_vec())),
+    };
+    let invalid = || SqlError::new(INVALID_CATALOG_NAME, "the name of the database is not valid");
+    let header =
+        bytes.map(|bytes| bytes.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)).transpose()?;
+    let given = |name| parameter(&head.uri, name).filter(|value| !value.is_empty());
+    Ok(match (header.or_else(|| given("database")), given("db").or_else(|| given("bucket"))) {
+        (None, Some(bucket)) => Destination::Bucket(bucket),
+        (name, _) => Destination::Named(name.unwrap_or_else(|| MAIN_NAME.to_owned())),
+    })
 }
 
 fn read_header(header: &[u8]) -> Option<(String, String)> {

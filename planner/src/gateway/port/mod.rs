@@ -30,7 +30,7 @@ use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tracing::debug;
 
-use self::credentials::credentials;
+use self::credentials::{credentials, destination};
 use self::idle::{Connections, Usage};
 use super::call::{Caller, producers};
 use super::pg::{Door, HANDSHAKE, Peer};
@@ -163,7 +163,7 @@ impl Port {
         let (user, password) = credentials(head)?;
         Ok(Arc::new(Caller {
             door: Arc::clone(&self.door),
-            role: self.door.authorize_call(peer, &user, password).await?,
+            permit: self.door.authorize_call(peer, &user, password, &destination(head)?).await?,
             peer: Arc::clone(peer),
             cancel: Arc::default(),
             memory: Mutex::default(),

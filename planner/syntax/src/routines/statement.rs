@@ -65,10 +65,16 @@ pub enum RoutineChange {
 
 #[derive(Debug)]
 pub enum TriggerChange {
-    Enable(bool),
+    Enable {
+        is_on: bool,
+        /// Whether ALL was written, which includes the checks and actions of foreign keys.
+        is_all: bool,
+    },
     Rename(String),
     Comment(String),
-    Drop { if_exists: bool },
+    Drop {
+        if_exists: bool,
+    },
 }
 
 pub(crate) const ROUTINE_WORDS: [&str; 3] = ["function", "procedure", "routine"];
@@ -195,8 +201,9 @@ fn switch_triggers(cursor: &mut Cursor) -> Result<Option<Definition>, SqlError> 
     if !enables && !cursor.eat_words(&["disable", "trigger"]) {
         return Ok(None);
     }
-    let name = if cursor.eat_word("all") || cursor.eat_word("user") { None } else { Some(cursor.identifier()?) };
-    Ok(Some(Definition::AlterTriggers { table, name, change: TriggerChange::Enable(enables) }))
+    let is_all = cursor.eat_word("all");
+    let name = if is_all || cursor.eat_word("user") { None } else { Some(cursor.identifier()?) };
+    Ok(Some(Definition::AlterTriggers { table, name, change: TriggerChange::Enable { is_on: enables, is_all } }))
 }
 
 fn cascades(cursor: &mut Cursor) -> bool {

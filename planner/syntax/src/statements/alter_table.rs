@@ -57,6 +57,10 @@ pub enum TableAction {
         default: Option<String>,
     },
     SetType(NewType),
+    /// Statistics, storage or options of a column, which have no effect.
+    TuneColumn {
+        column: String,
+    },
     SetSchema {
         to: String,
     },

@@ -2,14 +2,15 @@
 //! by token. The texts of the options are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
 
 use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::Token;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::alter_table;
-use super::alter_table::TableChange;
+use super::alter_table::{TableAction, TableChange};
 use super::hypertable::chunk_interval;
+use super::tuning::{self, tuning_action};
 use crate::name::Name;
 use crate::statement::{AlterCompression, CompressionOptions, Statement};
 use crate::tokens::{Cursor, tokenize};
@@ -28,7 +29,16 @@ impl Definition {
     /// Whether the option only tunes PostgreSQL's heap, and so has no effect here.
     pub(crate) fn tunes_heap(&self) -> bool {
         matches!(self.namespace.as_deref(), None | Some("toast"))
-            && (self.name == "fillfactor" || self.name.starts_with("autovacuum_"))
+            && ([
+                "fillfactor",
+                "log_autovacuum_min_duration",
+                "parallel_workers",
+                "toast_tuple_target",
+                "vacuum_index_cleanup",
+                "vacuum_truncate",
+            ]
+            .contains(&self.name.as_str())
+                || self.name.starts_with("autovacuum_"))
     }
 }
 
@@ -41,19 +51,16 @@ pub(crate) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let (schema, name) = cursor.qualified()?;
     let _ = cursor.eat(&Token::Mul);
     let table = Name { schema, name };
+    if let Some(statement) = with_tuning(cursor, all, &table, if_exists)? {
+        return Ok(statement);
+    }
     if let Some(action) = alter_table::single_action(cursor)? {
         cursor.expect_end()?;
         return Ok(Statement::AlterTable(
             TableChange { table, if_exists, actions: vec![action], tag: "ALTER TABLE" }.into(),
         ));
     }
-    // Without actions, only the table and its owner are checked.
-    let unchanged =
-        |table| Statement::AlterTable(TableChange { table, if_exists, actions: vec![], tag: "ALTER TABLE" }.into());
-    if cursor.eat_words(&["set", "tablespace"]) || cursor.eat_words(&["cluster", "on"]) {
-        cursor.identifier()?;
-        return cursor.expect_end().map(|()| unchanged(table));
-    }
+
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
         return match parse_sql(cursor.text, all)? {
@@ -67,11 +74,52 @@ pub(crate) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::unsupported("ALTER TABLE with several actions is not supported"));
     }
     cursor.expect_end()?;
-    if definitions.iter().all(Definition::tunes_heap) {
-        return Ok(unchanged(table));
-    }
+
     let options = compression_options(definitions, resets)?;
     Ok(Statement::AlterCompression(AlterCompression { table, if_exists, options }.into()))
+}
+
+/// Reads an ALTER TABLE of which some actions only tune; `None` if none does. `cursor` stands before the actions, and
+/// `all` is the whole statement.
+fn with_tuning(
+    cursor: &Cursor,
+    all: &[TokenWithSpan],
+    table: &Name,
+    if_exists: bool,
+) -> Result<Option<Statement>, SqlError> {
+    let head = &all[..all.len() - cursor.rest().len()];
+    let (mut others, mut actions, mut tunes) = (Vec::new(), Vec::new(), false);
+    for tokens in tuning::actions(cursor.rest()) {
+        match tuning_action(&mut Cursor::new(cursor.text, tokens))? {
+            Some(column) => actions.extend(column.map(|column| TableAction::TuneColumn { column })),
+            None if tunes_heap(&mut Cursor::new(cursor.text, tokens)) => {}
+            None => {
+                others.push(tokens);
+                continue;
+            }
+        }
+        tunes = true;
+    }
+    if !tunes {
+        return Ok(None);
+    }
+    if !others.is_empty() {
+        let rest = [head, &others.join(&TokenWithSpan::wrap(Token::Comma))].concat();
+        match alter_table(&mut Cursor::new(cursor.text, &rest))? {
+            Statement::AlterTable(change) => actions.splice(..0, change.actions.iter().cloned()).for_each(drop),
+            other => return Ok(Some(other)),
+        }
+    }
+    // Without actions, only the table and its owner are checked.
+    Ok(Some(Statement::AlterTable(TableChange { table: table.clone(), if_exists, actions, tag: "ALTER TABLE" }.into())))
+}
+
+/// Whether an action is a SET or RESET of nothing but PostgreSQL's storage parameters.
+fn tunes_heap(cursor: &mut Cursor) -> bool {
+    (cursor.eat_word("set") || cursor.eat_word("reset"))
+        && cursor.eat(&Token::LParen)
+        && definitions(cursor).is_ok_and(|all| all.iter().all(Definition::tunes_heap))
+        && cursor.is_end()
 }
 
 /// Reads the options up to the closing parenthesis.

@@ -1,4 +1,4 @@
-//! Parses the statements about continuous aggregates.
+//! Parses the statements about materialized views, of which continuous aggregates are one kind.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::TimeRange;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::alter_table::TableAction;
 use super::compression_settings::{Definition, alter_table, boolean, compression_options, definitions};
@@ -13,7 +14,7 @@ use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
 use super::hypertable::chunk_interval;
 use crate::name::Name;
-use crate::statement::{ChunkInterval, CompressionOptions, Statement};
+use crate::statement::{ChunkInterval, CompressionOptions, CreateTableAs, OnCommit, Statement};
 use crate::tokens::Cursor;
 use crate::trees::parse_query;
 
@@ -86,26 +87,49 @@ pub(crate) fn materialized_view(cursor: &mut Cursor, verb: &str) -> Result<State
     cursor.eat_word("materialized");
     cursor.expect_word("view")?;
     let statement = match verb {
-        "create" => ContinuousStatement::Create(create(cursor)?),
+        "create" => return create(cursor),
         "alter" => alter(cursor)?,
         "drop" => drop_views(cursor)?,
-        _ => {
-            return Err(SqlError::unsupported("REFRESH MATERIALIZED VIEW is not supported")
-                .with_hint("Use CALL refresh_continuous_aggregate(...), or a refresh policy."));
-        }
+        _ => return refresh(cursor),
     };
     Ok(Statement::Continuous(statement.into()))
 }
 
-fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
+/// A refresh never keeps readers waiting, so CONCURRENTLY changes nothing.
+fn refresh(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let is_concurrent = cursor.eat_word("concurrently");
+    let name = qualified(cursor)?;
+    let has_rows = cursor.eat_words(&["with", "data"]) || !cursor.eat_words(&["with", "no", "data"]);
+    if is_concurrent && !has_rows {
+        return Err(SqlError::new(SYNTAX_ERROR, "CONCURRENTLY and WITH NO DATA options cannot be used together"));
+    }
+    cursor.expect_end().map(|()| Statement::RefreshMaterialized { name, has_rows })
+}
+
+/// Reads `[TABLESPACE name] AS query [WITH [NO] DATA]`. Also returns whether the view gets rows.
+fn defining_query(cursor: &mut Cursor) -> Result<(Arc<ast::Query>, bool), SqlError> {
+    if cursor.eat_word("tablespace") {
+        cursor.identifier()?;
+    }
+    cursor.expect_word("as")?;
+    let (tokens, has_rows) = without_data(cursor.rest());
+    Ok((parse_query(cursor.text, tokens)?, has_rows))
+}
+
+fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let name = qualified(cursor)?;
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let columns = column_names(&mut Cursor::new(cursor.text, list))?;
     let mut options = if cursor.eat_word("with") { options(cursor)? } else { Vec::new() };
     if take_flag(&mut options, "continuous")? != Some(true) {
-        return Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported")
-            .with_hint("Add WITH (timescaledb.continuous) to create a continuous aggregate."));
+        if let Some(option) = options.iter().find(|option| !option.tunes_heap()) {
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{}\"", option.name))
+                .with_hint("Add timescaledb.continuous to create a continuous aggregate."));
+        }
+        let ((query, has_rows), on_commit) = (defining_query(cursor)?, OnCommit::default());
+        let create = CreateTableAs { table: name, columns, query, has_rows, on_commit, if_not_exists };
+        return Ok(Statement::CreateMaterialized(create.into()));
     }
     let is_real_time = take_flag(&mut options, "materialized_only")? == Some(false);
     let materialization = take(&mut options, "materialization").and_then(|option| option.value);
@@ -119,13 +143,11 @@ fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
         return Err(SqlError::unsupported("cannot enable compression while creating a continuous aggregate")
             .with_hint("Use ALTER MATERIALIZED VIEW to enable compression."));
     }
-    if cursor.eat_word("tablespace") {
-        cursor.identifier()?;
-    }
-    cursor.expect_word("as")?;
-    let (tokens, has_rows) = without_data(cursor.rest());
-    let (query, has_rows) = (parse_query(cursor.text, tokens)?, has_rows && materialization.is_none());
-    Ok(NewAggregate { name, columns, query, materialization, chunk_interval, is_real_time, has_rows, if_not_exists })
+    let (query, has_rows) = defining_query(cursor)?;
+    let has_rows = has_rows && materialization.is_none();
+    let new =
+        NewAggregate { name, columns, query, materialization, chunk_interval, is_real_time, has_rows, if_not_exists };
+    Ok(Statement::Continuous(ContinuousStatement::Create(new).into()))
 }
 
 fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {

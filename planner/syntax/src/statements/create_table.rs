@@ -21,11 +21,8 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     let from_table = cursor.rest();
     cursor.expect_word("table")?;
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
-    let mut parts = vec![cursor.identifier()?];
-    while parts.len() < 3 && cursor.eat(&Token::Period) {
-        parts.push(cursor.identifier()?);
-    }
-    let table = placed(Name { name: parts.pop().unwrap_or_default(), schema: parts.pop() }, is_temporary)?;
+    let (schema, name) = cursor.qualified()?;
+    let table = placed(Name { schema, name }, is_temporary)?;
     let head = &from_table[..from_table.len() - cursor.rest().len()];
     let from_list = cursor.rest();
     let inside = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };

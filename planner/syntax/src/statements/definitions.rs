@@ -8,6 +8,7 @@ use super::composites::{attribute_changes, attributes};
 use super::domains::domain_change;
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
+use super::tuning::{skips_options, tuning_action};
 use crate::name::Name;
 use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
 use crate::tokens::Cursor;
@@ -55,6 +56,7 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
         _ if kind != Dropped::Schema && cursor.eat_words(&["rename", "to"]) => {
             ObjectChange::Rename(cursor.identifier()?)
         }
+        Dropped::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
         Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
         Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
@@ -88,9 +90,11 @@ fn add_label(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
 pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.expect_word("on")?;
-    let _ = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
+    let is_materialized = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
     let on = match cursor.identifier()?.as_str() {
         "table" => Commented::Table(qualified(cursor)?),
+        "view" if is_materialized => Commented::Materialized(qualified(cursor)?),
+        "database" => Commented::Database(cursor.identifier()?),
         "column" => {
             let unqualified = || SqlError::new(SYNTAX_ERROR, "column name must be qualified");
             let (table, column) = super::sequences::owner_of(cursor).ok().flatten().ok_or_else(unqualified)?;

@@ -1,5 +1,6 @@
-//! CREATE EXTENSION.
+//! CREATE and DROP EXTENSION.
 
+use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 
 use crate::statement::Statement;
@@ -8,12 +9,12 @@ use crate::tokens::Cursor;
 /// `CREATE EXTENSION [IF NOT EXISTS] name [WITH] [SCHEMA s] [VERSION v] [CASCADE]`
 pub(crate) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
-    let _ = cursor.eat_words(&["if", "not", "exists"]);
+    let (if_not_exists, mut schema) = (cursor.eat_words(&["if", "not", "exists"]), None);
     let name = cursor.identifier()?;
     let _ = cursor.eat_word("with");
     while !cursor.is_end() {
         if cursor.eat_word("schema") {
-            cursor.identifier()?;
+            schema = Some(cursor.identifier()?);
         } else if cursor.eat_word("version") {
             if cursor.string().is_none() {
                 cursor.identifier()?;
@@ -22,7 +23,18 @@ pub(crate) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlErro
             return Err(cursor.error());
         }
     }
-    Ok(Statement::CreateExtension { name })
+    Ok(Statement::CreateExtension { name, if_not_exists, schema })
+}
+
+/// `DROP EXTENSION [IF EXISTS] name, ... [CASCADE | RESTRICT]`
+pub(crate) fn drop_extensions(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let (if_exists, mut names) = (cursor.eat_words(&["if", "exists"]), Vec::new());
+    while names.is_empty() || cursor.eat(&Token::Comma) {
+        names.push(cursor.identifier()?);
+    }
+    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    cursor.expect_end().map(|()| Statement::DropExtensions { names, if_exists })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 
 use crate::name::Name;
+use crate::parse::{parameter_name, set};
 use crate::routines::routine::RoutineName;
 use crate::routines::statement::ROUTINE_WORDS;
 use crate::statement::{SetValue, Statement};
@@ -25,12 +26,7 @@ pub enum RoleStatement {
         from: String,
         to: String,
     },
-    /// ALTER ROLE ... SET and RESET. `parameter` is `None` for RESET ALL.
-    Configure {
-        role: RoleSpec,
-        parameter: Option<String>,
-        value: SetValue,
-    },
+    Configure(SettingChange),
     Drop {
         roles: Vec<RoleSpec>,
         if_exists: bool,
@@ -54,6 +50,20 @@ pub enum RoleStatement {
     DropOwned {
         roles: Vec<RoleSpec>,
     },
+}
+
+/// SET and RESET in ALTER ROLE and ALTER DATABASE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingChange {
+    /// `None` for all roles.
+    pub role: Option<RoleSpec>,
+    /// `None` for all databases.
+    pub database: Option<String>,
+    /// `None` for RESET ALL.
+    pub parameter: Option<String>,
+    /// `None` for FROM CURRENT.
+    pub value: Option<SetValue>,
+    pub tag: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,7 +148,7 @@ fn list<T>(cursor: &mut Cursor, mut one: impl FnMut(&mut Cursor) -> Result<T, Sq
     Ok(all)
 }
 
-fn role(cursor: &mut Cursor) -> Result<RoleSpec, SqlError> {
+pub(crate) fn role(cursor: &mut Cursor) -> Result<RoleSpec, SqlError> {
     let _ = cursor.is_word("group") && cursor.eat_word("group");
     let is_quoted = matches!(cursor.peek(), Some(Token::Word(word)) if word.quote_style.is_some());
     let name = cursor.identifier()?;
@@ -227,7 +237,7 @@ fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> R
     Ok(())
 }
 
-/// `ALTER` of a role, of default privileges, or of the owner of a view, sequence, schema or database.
+/// `ALTER` of a role, of default privileges, or of the owner of a view, sequence, schema or routine.
 pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let kind = cursor.identifier()?;
@@ -239,8 +249,7 @@ pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
                 "view" => Target::Relation(ObjectClass::Relation, name(cursor)?),
                 "sequence" => Target::Relation(ObjectClass::Sequence, name(cursor)?),
                 "schema" => Target::Schema(cursor.identifier()?),
-                word if ROUTINE_WORDS.contains(&word) => Target::Routine(RoutineName::read(cursor, word)?),
-                _ => Target::Database(cursor.identifier()?),
+                word => Target::Routine(RoutineName::read(cursor, word)?),
             };
             if !cursor.eat_words(&["owner", "to"]) {
                 let kind = kind.to_uppercase();
@@ -254,6 +263,7 @@ pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn alter_role(cursor: &mut Cursor, is_group: bool) -> Result<Statement, SqlError> {
+    let is_all = cursor.is_word("all");
     let of = role(cursor)?;
     if is_group && (cursor.is_word("add") || cursor.is_word("drop")) {
         let is_grant = cursor.eat_word("add");
@@ -270,22 +280,38 @@ fn alter_role(cursor: &mut Cursor, is_group: bool) -> Result<Statement, SqlError
         let RoleSpec::Name(from) = of else { return Err(cursor.error()) };
         return Ok(statement(RoleStatement::Rename { from, to }));
     }
-    if cursor.eat_words(&["in", "database"]) {
-        cursor.identifier()?;
-    }
-    let resets = cursor.eat_word("reset");
-    if resets || cursor.eat_word("set") {
-        let parameter = if resets && cursor.eat_word("all") { None } else { Some(parameter_name(cursor)?) };
-        let value = if resets { SetValue::Default } else { crate::parse::assigned_value(cursor)? };
-        cursor.expect_end()?;
-        return Ok(statement(RoleStatement::Configure { role: of, parameter, value }));
+    let database = cursor.eat_words(&["in", "database"]).then(|| cursor.identifier()).transpose()?;
+    if database.is_some() || cursor.is_word("set") || cursor.is_word("reset") {
+        return configure(cursor, Some(of).filter(|_| !is_all), database, "ALTER ROLE");
     }
     Ok(statement(RoleStatement::Alter { role: of, options: options(cursor)? }))
 }
 
-fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
-    let (prefix, name) = cursor.qualified()?;
-    Ok(prefix.map_or_else(|| name.clone(), |prefix| format!("{prefix}.{name}")))
+/// Reads from the word SET or RESET on.
+pub(crate) fn configure(
+    cursor: &mut Cursor,
+    role: Option<RoleSpec>,
+    database: Option<String>,
+    tag: &'static str,
+) -> Result<Statement, SqlError> {
+    let resets = cursor.eat_word("reset");
+    if !resets {
+        cursor.expect_word("set")?;
+    }
+    let is_current = cursor.rest().len().checked_sub(2).is_some_and(|at| cursor.is_word_at(at, "from"));
+    let (parameter, value) = if resets {
+        ((!cursor.eat_word("all")).then(|| parameter_name(cursor)).transpose()?, Some(SetValue::Default))
+    } else if is_current {
+        let name = parameter_name(cursor)?;
+        cursor.expect_word("from")?;
+        cursor.expect_word("current").map(|()| (Some(name), None))?
+    } else {
+        let unusual = cursor.error();
+        let Statement::Set { name, value, local: false } = set(cursor)? else { return Err(unusual) };
+        (Some(name), Some(value))
+    };
+    cursor.expect_end()?;
+    Ok(statement(RoleStatement::Configure(SettingChange { role, database, parameter, value, tag })))
 }
 
 /// `DROP ROLE`, `DROP USER`, `DROP GROUP`.
@@ -473,7 +499,8 @@ impl RoleStatement {
     pub fn tag(&self) -> &'static str {
         match self {
             Self::Create { .. } => "CREATE ROLE",
-            Self::Alter { .. } | Self::Rename { .. } | Self::Configure { .. } => "ALTER ROLE",
+            Self::Alter { .. } | Self::Rename { .. } => "ALTER ROLE",
+            Self::Configure(change) => change.tag,
             Self::Drop { .. } => "DROP ROLE",
             Self::Members(MemberChange { is_grant: true, .. }) => "GRANT ROLE",
             Self::Members(_) => "REVOKE ROLE",

@@ -7,6 +7,7 @@ use meridian_proto::SqlType;
 use meridian_proto::object::Sequence;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
+use crate::current_database::check_database;
 use crate::name::Name;
 use crate::statement::{CreateObject, NewObject, Statement};
 use crate::tokens::Cursor;
@@ -123,6 +124,9 @@ pub(crate) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, Sq
         parts.push(cursor.identifier()?);
     }
     let column = parts.pop().unwrap_or_default();
+    if parts.len() == 3 {
+        check_database(&parts.remove(0))?;
+    }
     match <[String; 2]>::try_from(parts) {
         Ok([schema, name]) => Ok(Some((Name { schema: Some(schema), name }, column))),
         Err(parts) => match parts.into_iter().next() {

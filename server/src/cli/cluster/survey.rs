@@ -9,7 +9,7 @@ use meridian_client::cluster::{CatalogView, Channels};
 use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
 use meridian_proto::era::{self, Recovered};
 use meridian_proto::wire::recovery_client::RecoveryClient;
-use meridian_proto::{CatalogVersion, NodeId, Refusal, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Refusal, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -246,7 +246,10 @@ impl Survey {
         for table in self.view.tables() {
             let count = self.view.chunks_of(table.id).filter(|chunk| is_lost(chunk)).count();
             if count > 0 {
-                text += &format!("No copy is left of {count} of the chunks of {}.{}.\n", table.namespace, table.name);
+                let other = self.view.database(table.database).filter(|database| database.id != DatabaseId::MAIN);
+                let place = other.map(|database| format!(" in database {}", database.name)).unwrap_or_default();
+                let (namespace, name) = (&table.namespace, &table.name);
+                text += &format!("No copy is left of {count} of the chunks of {namespace}.{name}{place}.\n");
             }
         }
         text

@@ -85,6 +85,33 @@ async fn a_dump_is_read_back() {
     }
 }
 
+#[tokio::test]
+async fn databases_are_created_listed_dumped_and_dropped() {
+    let (source, target, file) = (Node::start(), Node::start(), tempfile::NamedTempFile::new().unwrap());
+    let (old, new, path) = (source.sql_port(), target.sql_port(), file.path().to_str().unwrap());
+    tool("createuser", old, &["reader"]);
+    tool("createdb", old, &["--owner=reader", "shop", "for sale"]);
+    tool("psql", old, &["-X", "-vON_ERROR_STOP=1", "-dshop", "-f", &format!("{FOLDER}/dumped.sql")]);
+    let shop = Sql::connect_to(old, "shop").await;
+    shop.run("CREATE EXTENSION pgcrypto; CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM readings").await;
+    shop.run("ALTER DATABASE shop SET app.x = 'kept'; REVOKE TEMP ON DATABASE shop FROM PUBLIC").await;
+    let state = "SELECT count(*), (TABLE counted), current_setting('app.x'), (SELECT count(*) FROM pg_extension),
+        (SELECT count(*) FROM timescaledb_information.hypertables) FROM readings";
+    let expected = Sql::connect_to(old, "shop").await.one(state).await;
+    let list = |port| tool("psql", port, &["-XAt", "-c", "\\l"]);
+    assert!(list(old).contains("shop|reader|UTF8|C|C|"), "{}", list(old));
+    assert!(tool("psql", old, &["-XAt", "-c", "\\l+"]).contains("for sale"));
+
+    tool("pg_dumpall", old, &["--file", path]);
+    tool("psql", new, &["-X", "-f", path]);
+    assert_eq!((list(new), Sql::connect_to(new, "shop").await.one(state).await), (list(old), expected.clone()));
+    tool("dropdb", new, &["--force", "shop"]);
+    assert!(!list(new).contains("shop"));
+    tool("pg_dump", old, &["--create", "--file", path, "shop"]);
+    tool("psql", new, &["-X", "-vON_ERROR_STOP=1", "-f", path]);
+    assert_eq!((list(new), Sql::connect_to(new, "shop").await.one(state).await), (list(old), expected));
+}
+
 #[test]
 fn node_postgres_reads_and_writes() {
     let node = Node::start();

@@ -22,7 +22,7 @@ impl Sql {
     pub async fn connect_to(port: u16, database: &str) -> Self {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            match Self::try_connect_to(port, database).await {
+            match Self::try_connect_as(port, "meridian", database).await {
                 Ok(sql) => return sql,
                 Err(error) if Instant::now() > deadline => panic!("could not connect to port {port}: {error}"),
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -31,12 +31,12 @@ impl Sql {
     }
 
     pub async fn try_connect(port: u16) -> Result<Self, tokio_postgres::Error> {
-        Self::try_connect_to(port, "meridian").await
+        Self::try_connect_as(port, "meridian", "meridian").await
     }
 
-    async fn try_connect_to(port: u16, database: &str) -> Result<Self, tokio_postgres::Error> {
+    pub async fn try_connect_as(port: u16, user: &str, database: &str) -> Result<Self, tokio_postgres::Error> {
         let mut config = Config::new();
-        config.host("127.0.0.1").port(port).user("meridian").dbname(database);
+        config.host("127.0.0.1").port(port).user(user).dbname(database);
         config.connect_timeout(Duration::from_secs(5));
         let (client, connection) = config.connect(NoTls).await?;
         let connection = tokio::spawn(async move {

@@ -44,6 +44,26 @@ async fn logins_follow_the_access_rules() {
 }
 
 #[tokio::test]
+async fn a_client_works_in_its_database() {
+    let (node, sql, main) = super::start().await;
+    sql.run("CREATE DATABASE \"büro\"").await;
+    let connect = |database| Client::connect(Options::new(url(&node)).database(database));
+    assert_eq!(connect("nothing").await.unwrap_err().sqlstate, "3D000");
+    let other = connect("büro").await.unwrap();
+    for (client, number) in [(&main, 1), (&other, 2)] {
+        client.execute("CREATE TABLE t (n bigint)", &[]).await.unwrap();
+        let mut writer = client.writer("t");
+        writer.write_batch(&numbers([number])).await.unwrap();
+        assert_eq!(writer.close().await.unwrap().into_result(), Ok(1));
+    }
+    for (client, expected) in [(&main, "meridian|1"), (&other, "büro|2")] {
+        assert_eq!(texts(client.query("SELECT current_database(), n FROM t", &[]).await).await, [expected]);
+    }
+    sql.run("DROP DATABASE \"büro\" WITH (FORCE)").await;
+    assert_eq!(other.execute("DELETE FROM t", &[]).await.unwrap_err().sqlstate, "3D000");
+}
+
+#[tokio::test]
 async fn a_writer_needs_insert_and_gains_nothing_else() {
     let (node, sql, admin) = super::start().await;
     sql.run("CREATE USER app; CREATE TABLE t (n bigint, author text DEFAULT current_user)").await;

@@ -53,6 +53,14 @@ class FlightSql(unittest.TestCase):
         self.connection = self.enterContext(connect())
         self.cursor = self.enterContext(self.connection.cursor())
 
+    def test_a_header_names_the_database(self):
+        header = {DatabaseOptions.RPC_CALL_HEADER_PREFIX.value + "database": "postgres"}
+        with dbapi.connect(f"grpc://{ADDRESS}", header, autocommit=True) as connection, connection.cursor() as cursor:
+            cursor.execute("SELECT current_database()")
+            self.assertEqual(cursor.fetchall(), [("postgres",)])
+            catalogs = connection.adbc_get_objects(depth="catalogs").read_all()
+            self.assertEqual(catalogs["catalog_name"].to_pylist(), ["postgres"])
+
     def test_statements_run_without_being_fetched(self):
         self.cursor.execute("CREATE TABLE t (time timestamptz NOT NULL, n int)")
         self.cursor.execute("SELECT create_hypertable('t', 'time')")

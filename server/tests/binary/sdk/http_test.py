@@ -61,6 +61,17 @@ class Http(unittest.TestCase):
         )
         self.assertIn(("Air q's",), rows("SELECT hypertable_name FROM timescaledb_information.hypertables"))
 
+    def test_points_go_to_the_database_that_they_name(self):
+        client.execute("CREATE DATABASE plant")
+        for path in ["/write?db=plant", "/api/v2/write?bucket=plant/autogen", "/write?db=any&database=plant"]:
+            self.assertEqual(post(path, f"routed v={len(path)}")[0], 204)
+        for path in ["/write?db=unknown", "/write?db=postgres"]:
+            self.assertEqual(post(path, f"routed v={len(path)}")[0], 204)
+        self.assertEqual(post("/write?database=unknown", "routed v=1")[0], 404)
+        plant = meridian.connect(f"http://{ADDRESS}", database="plant")
+        self.assertEqual(plant.query("SELECT count(*) FROM routed").to_arrow()[0][0].as_py(), 3)
+        self.assertEqual(rows("SELECT count(*) FROM routed"), [(2,)])
+
     def test_bad_lines_are_named_and_the_others_kept(self):
         lines = [
             b'# a="',

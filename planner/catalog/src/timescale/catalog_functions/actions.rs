@@ -37,6 +37,7 @@ impl Call {
         let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
         let history = JobHistory { next_start, ..JobHistory::default() };
         let job = Job {
+            database: self.catalog.view.current_database(),
             id,
             procedure,
             table: TableId(0),

@@ -11,7 +11,7 @@ use meridian_pgtypes::{Format, parse_interval, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::job::{Action, Job, JobHistory, Schedule, no_time};
+use meridian_proto::job::{Action, BACKUP_POLICY, Job, JobHistory, Schedule, no_time};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{SqlType, TableId, TimeUs};
 use meridian_store::{Retention, Url};
@@ -20,16 +20,10 @@ use serde_json::{Map, Value, json};
 use super::backups::invalid;
 use super::{Answer, Call, nothing};
 
-pub(super) const PROCEDURE: &str = "_timescaledb_functions.policy_backup";
 const KEEP_ALL: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 2, 0);
 const KEEP_DAILY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 30, 0);
 /// Longest wait before a failed backup is first repeated.
 const RETRY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 0, 300_000_000_000);
-
-#[must_use]
-pub fn is_backup_policy(job: &Job) -> bool {
-    job.procedure == PROCEDURE
-}
 
 /// `add_backup_policy(every, keep_all, keep_daily, if_not_exists)`. Returns -1 if the cluster keeps its policy.
 pub(super) async fn add(mut call: Call) -> Answer {
@@ -56,8 +50,9 @@ pub(super) async fn add(mut call: Call) -> Answer {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
     };
     let job = Job {
+        database: call.catalog.view.current_database(),
         id,
-        procedure: PROCEDURE.to_owned(),
+        procedure: BACKUP_POLICY.to_owned(),
         table: TableId(0),
         config,
         schedule: schedule(every),
@@ -92,7 +87,7 @@ pub(super) async fn run(mut call: Call) -> Answer {
 
 impl Call {
     fn backup_policy(&self) -> Option<Arc<Job>> {
-        self.catalog.jobs().into_iter().find(|job| is_backup_policy(job))
+        self.catalog.jobs().into_iter().find(|job| job.is_backup_policy())
     }
 }
 

@@ -50,13 +50,15 @@ pub(super) async fn restore_cluster(mut call: Call) -> Answer {
     call.tell_restored(runner.restore(&point, copies).await?)
 }
 
-/// `restore_table(table_name, new_name, backup, as_of, cluster)`
+/// `restore_table(table_name, new_name, backup, as_of, cluster, database)`
 pub(super) async fn restore_table(mut call: Call) -> Answer {
     let runner = call.runner()?;
     let asked = TableRestore {
         table: relation(&call.text()?.ok_or_else(|| invalid("table_name cannot be NULL"))?)?,
         new_name: call.text()?.as_deref().map(relation).transpose()?,
         point: point(call.text()?, call.any_time()?, call.text()?)?,
+        database: call.text()?,
+        target: Arc::clone(call.catalog.view.database_by_name(&call.catalog.database)?),
         search_path: call.catalog.search_path.clone(),
         caller: call.catalog.actor.role,
     };

@@ -11,6 +11,7 @@ use meridian_planner_base::schedule;
 use meridian_planner_logical::functions::convert::constant;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
+use meridian_proto::database::restoring_setting;
 use meridian_proto::job::{Action, Job, Schedule, no_time};
 use meridian_proto::sqlstate::{
     INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
@@ -19,7 +20,7 @@ use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 use tokio::time::Instant;
 
 use super::actions::{NewAction, check_of};
-use super::backup_policy::{is_backup_policy, retention};
+use super::backup_policy::retention;
 use super::policies::{Policy, Task, application_name, check_interval, create, full_config, new_job};
 use super::{Answer, Call, nothing, record};
 use crate::actor::role_name;
@@ -212,7 +213,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
         let from = if schedule.is_fixed { Some(now) } else { job.history.last_finish };
         next_start = from.map(|from| schedule::after_success(&schedule, from));
     }
-    if is_backup_policy(&job) {
+    if job.is_backup_policy() {
         config.as_deref().map(retention).transpose()?;
     }
     let action = match &job.action {
@@ -295,11 +296,11 @@ pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue
     read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))
 }
 
-/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. No job starts while the setting exists.
+/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. No job of the database starts while the setting exists.
 pub(super) async fn set_restoring(is_on: bool, call: Call) -> Answer {
     call.check_superuser()?;
     call.environment.check_may_write(call.name)?;
-    let (name, value) = ("timescaledb.restoring".to_owned(), is_on.then(|| "on".to_owned()));
+    let (name, value) = (restoring_setting(call.catalog.view.current_database()), is_on.then(|| "on".to_owned()));
     call.catalog.change_now(Command::SetSetting { name, value }).await?;
     Ok(true.into())
 }

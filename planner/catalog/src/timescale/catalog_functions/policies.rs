@@ -23,7 +23,7 @@ use meridian_proto::{JobId, SqlType, TableId, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
 
 use super::ages::{Age, configured};
-use super::backup_policy::is_backup_policy;
+
 use super::{Answer, Call, nothing};
 use crate::continuous::time_column;
 use crate::statement_catalog::StatementCatalog;
@@ -298,6 +298,7 @@ pub(super) async fn new_job(
     };
     let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
     Ok(Job {
+        database: meridian_proto::DatabaseId::default(),
         id,
         procedure: policy.procedure().to_owned(),
         table: table.id,
@@ -361,7 +362,7 @@ pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
 
 /// The statement that a run of a job executes, and the name under which it runs.
 pub fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
-    if is_backup_policy(job) {
+    if job.is_backup_policy() {
         let config = job.config.replace('\'', "''");
         return (format!("CALL {}({}, '{config}')", job.procedure, job.id), application_name(job));
     }
@@ -379,7 +380,7 @@ pub(super) fn application_name(job: &Job) -> String {
         Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
         Some(Policy::Reorder) => "Reorder Policy",
         Some(Policy::Compaction) => "Compaction Policy",
-        None if is_backup_policy(job) => "Backup Policy",
+        None if job.is_backup_policy() => "Backup Policy",
         None => "User-Defined Action",
     };
     format!("{} [{}]", job.name.as_deref().unwrap_or(title), job.id)

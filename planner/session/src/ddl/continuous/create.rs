@@ -75,8 +75,7 @@ impl Session {
             None => Box::pin(self.create_materialization(&design, catalog, cancel)).await?,
         };
         let kind = ObjectKind::View(design.into_view(materialization, new.is_real_time));
-        let view =
-            self.keep_new_object(Object { oid: 0, namespace, name: new.name.name.clone(), kind }, catalog).await?;
+        let view = self.keep_new_object(Object::new(namespace, new.name.name.clone(), kind), catalog).await?;
         if new.has_rows {
             self.notice(
                 "NOTICE",
@@ -183,7 +182,7 @@ impl Design {
         let (columns, types) = self.columns.into_iter().take(self.shown_count).map(|of| (of.name, of.sql_type)).unzip();
         let (source, bucketing, progress) = (self.source.id, self.bucketing, Progress::default());
         let continuous = Continuous { materialization, source, bucketing, is_real_time, progress };
-        View { query: self.query, columns, types, continuous: Some(Box::new(continuous)) }
+        View { query: self.query, columns, types, continuous: Some(Box::new(continuous)), materialized: None }
     }
 }
 

@@ -187,7 +187,9 @@ impl ConstraintChecker {
         format: &Format,
     ) -> Result<(), SqlError> {
         for constraint in &table.constraints {
-            let Some(foreign) = constraint.foreign().filter(|_| come.num_rows() > 0) else { continue };
+            let Some(foreign) = constraint.foreign().filter(|_| come.num_rows() > 0 && self.enforces(table)) else {
+                continue;
+            };
             let other = self.catalog.table(foreign.table);
             let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
             let (Some(other), Some(reference)) = (other, reference) else {
@@ -208,6 +210,11 @@ impl ConstraintChecker {
             }
         }
         Ok(())
+    }
+
+    /// Whether writes to a table check and follow foreign keys.
+    fn enforces(&self, table: &Table) -> bool {
+        !table.skips_foreign_keys && !self.environment.settings().is_replica()
     }
 
     fn defer(&mut self, keys: &Dangling) -> bool {
@@ -321,7 +328,7 @@ impl ConstraintChecker {
 
     /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
     fn references_to(&self, table: &Table) -> Vec<(Arc<Table>, Reference, ForeignKey)> {
-        let mut found = referring(&self.catalog, table.id);
+        let mut found = if self.enforces(table) { referring(&self.catalog, table.id) } else { Vec::new() };
         found.sort_by_key(|(_, constraint)| constraint.oid);
         let resolved = |(other, constraint): (Arc<Table>, Constraint)| {
             let (other, foreign) = (self.catalog.table(other.id)?, constraint.foreign()?);

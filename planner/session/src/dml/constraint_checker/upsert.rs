@@ -172,7 +172,7 @@ impl Queried {
                 Planning::new(base, Arc::clone(&checker.environment), &catalog).with_parameters(&self.parameters);
             planning.optimize(valued(&planning, &self.query, &update.maker.table, 1, &update.given)?)?
         };
-        let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, base)).await?;
+        let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, &**base)).await?;
         let schema = plan.schema();
         let batches: Vec<RecordBatch> =
             start(distribute(plan, catalog.leaves)?, &checker.gateway, &checker.cancel)?.try_collect().await?;

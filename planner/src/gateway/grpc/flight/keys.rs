@@ -10,8 +10,6 @@ use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ForeignKey, ReferenceAction};
 
-use crate::gateway::pg::DATABASE;
-
 /// The catalog, schema and name of the table that a request asks for. `None` matches any.
 pub struct Wanted(pub Option<String>, pub Option<String>, pub String);
 
@@ -29,18 +27,18 @@ type ResultColumn = (String, ArrayRef, bool);
 
 pub fn primary(view: &CatalogView, wanted: &Wanted) -> Result<RecordBatch, SqlError> {
     let mut rows = Vec::new();
-    for table in view.tables().filter(|table| wanted.matches(table)) {
+    for table in view.tables().filter(|table| wanted.matches(view, table)) {
         for key in table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_primary)) {
             rows.extend(key_columns(table, &key.name, &key.columns));
         }
     }
-    let columns = names("", &rows).into_iter().chain([key_names("", &rows), numbers(&rows)]);
+    let columns = names(view, "", &rows).into_iter().chain([key_names("", &rows), numbers(&rows)]);
     Ok(RecordBatch::try_from_iter_with_nullable(columns)?)
 }
 
 /// The foreign keys from `child` to `parent`. `None` stands for all tables.
 pub fn foreign(view: &CatalogView, parent: Option<Wanted>, child: Option<Wanted>) -> Result<RecordBatch, SqlError> {
-    let is = |wanted: &Option<Wanted>, table: &Table| wanted.as_ref().is_none_or(|wanted| wanted.matches(table));
+    let is = |wanted: &Option<Wanted>, table: &Table| wanted.as_ref().is_none_or(|wanted| wanted.matches(view, table));
     let mut rows = Vec::new();
     for table in view.tables().filter(|table| is(&child, table)) {
         for (constraint, foreign) in table.constraints.iter().filter_map(|of| Some((of, of.foreign()?))) {
@@ -60,7 +58,7 @@ pub fn foreign(view: &CatalogView, parent: Option<Wanted>, child: Option<Wanted>
         let rules = rows.iter().map(|(.., foreign)| rule(action(foreign)) as u8);
         (name.to_owned(), Arc::new(UInt8Array::from_iter_values(rules)), false)
     };
-    let columns = names("pk_", &parents).into_iter().chain(names("fk_", &children)).chain([
+    let columns = names(view, "pk_", &parents).into_iter().chain(names(view, "fk_", &children)).chain([
         numbers(&children),
         key_names("fk_", &children),
         key_names("pk_", &parents),
@@ -71,9 +69,9 @@ pub fn foreign(view: &CatalogView, parent: Option<Wanted>, child: Option<Wanted>
 }
 
 impl Wanted {
-    fn matches(&self, table: &Table) -> bool {
+    fn matches(&self, view: &CatalogView, table: &Table) -> bool {
         let Self(catalog, schema, name) = self;
-        catalog.as_ref().is_none_or(|catalog| catalog == DATABASE)
+        catalog.as_ref().is_none_or(|catalog| catalog == database_name(view))
             && schema.as_ref().is_none_or(|schema| *schema == table.namespace)
             && *name == table.name
     }
@@ -83,10 +81,14 @@ fn key_columns<'a>(table: &'a Table, key: &'a str, columns: &'a [ColumnId]) -> i
     (1..).zip(columns).map(move |(number, column)| KeyColumn { table, column: *column, key, number })
 }
 
-fn names(prefix: &str, rows: &[KeyColumn]) -> [ResultColumn; 4] {
+fn database_name(view: &CatalogView) -> &str {
+    view.database(view.current_database()).map_or("", |database| &database.name)
+}
+
+fn names<'a>(view: &'a CatalogView, prefix: &str, rows: &[KeyColumn<'a>]) -> [ResultColumn; 4] {
     let columns = texts(rows, |row| row.table.schema.column(row.column).map_or("", |column| &column.name));
     [
-        (format!("{prefix}catalog_name"), texts(rows, |_| DATABASE), true),
+        (format!("{prefix}catalog_name"), texts(rows, |_| database_name(view)), true),
         (format!("{prefix}db_schema_name"), texts(rows, |row| &row.table.namespace), true),
         (format!("{prefix}table_name"), texts(rows, |row| &row.table.name), false),
         (format!("{prefix}column_name"), columns, false),

@@ -24,24 +24,23 @@ use super::keys::Wanted;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::qualified;
 use crate::gateway::columnar::export;
-use crate::gateway::pg::DATABASE;
 
 const TABLE: &str = "TABLE";
 const VIEW: &str = "VIEW";
 
 /// The rows that a metadata command asks for.
 pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, SqlError> {
-    let view = call.door.newest_catalog().await?;
+    let (view, database) = (call.newest_catalog().await?, call.session.database().to_owned());
     Ok(match command {
         Command::CommandGetCatalogs(command) => {
             let mut rows = command.into_builder();
-            rows.append(DATABASE);
+            rows.append(&database);
             rows.build().map_err(internal)?
         }
         Command::CommandGetDbSchemas(command) => {
             let mut rows = command.into_builder();
             let created = view.objects().filter(|object| matches!(object.kind, ObjectKind::Schema));
-            created.map(|schema| schema.name.as_str()).chain([PUBLIC]).for_each(|name| rows.append(DATABASE, name));
+            created.map(|schema| schema.name.as_str()).chain([PUBLIC]).for_each(|name| rows.append(&database, name));
             rows.build().map_err(internal)?
         }
         Command::CommandGetTableTypes(command) => {
@@ -73,13 +72,16 @@ pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, Sq
 }
 
 async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) -> Result<RecordBatch, SqlError> {
-    let mut rows = command.into_builder();
+    let (mut rows, database) = (command.into_builder(), call.session.database().to_owned());
     for table in view.tables() {
         let field = |column: &Column| export::field(&column.name, &column.sql_type).with_nullable(!column.not_null);
         let schema = Schema::new(table.schema.columns.iter().map(field).collect::<Vec<_>>());
-        rows.append(DATABASE, &table.namespace, &table.name, TABLE, &schema).map_err(internal)?;
+        rows.append(&database, &table.namespace, &table.name, TABLE, &schema).map_err(internal)?;
     }
-    let views: Vec<_> = view.objects().filter(|object| matches!(object.kind, ObjectKind::View(_))).collect();
+    let views: Vec<_> = view
+        .objects()
+        .filter(|object| matches!(&object.kind, ObjectKind::View(view) if view.materialized.is_none()))
+        .collect();
     for object in views {
         let name = qualified(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() })?;
         let mut schema = export::schema(&[]);
@@ -89,7 +91,7 @@ async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) 
         {
             schema = columns;
         }
-        rows.append(DATABASE, &object.namespace, &object.name, VIEW, &schema).map_err(internal)?;
+        rows.append(&database, &object.namespace, &object.name, VIEW, &schema).map_err(internal)?;
     }
     rows.build().map_err(internal)
 }

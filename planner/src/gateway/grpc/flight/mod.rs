@@ -196,7 +196,7 @@ async fn act(queries: &Queries, caller: Arc<Caller>, action: Action) -> Result<O
 fn cancel(queries: &Queries, caller: &Caller, flight: FlightInfo) -> Result<CancelStatus, SqlError> {
     let ticket = flight.endpoint.into_iter().find_map(|endpoint| endpoint.ticket).unwrap_or_default();
     let is_running =
-        statement(&command(&ticket.ticket)?)?.is_some_and(|handle| queries.cancel(caller.role.id, &handle));
+        statement(&command(&ticket.ticket)?)?.is_some_and(|handle| queries.cancel(caller.permit.role.id, &handle));
     Ok(if is_running { CancelStatus::Cancelled } else { CancelStatus::NotCancellable })
 }
 

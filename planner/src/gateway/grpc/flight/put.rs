@@ -14,7 +14,6 @@ use meridian_client::v1::encode_batch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::Name;
-use meridian_proto::sqlstate::INVALID_CATALOG_NAME;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -24,7 +23,6 @@ use crate::gateway::call::load::{column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
 use crate::gateway::columnar::ipc::{Decoder, Joined, malformed};
 use crate::gateway::grpc::status::of_request;
-use crate::gateway::pg::DATABASE;
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
 
@@ -65,8 +63,10 @@ async fn ingest(call: &mut Call, command: CommandStatementIngest, mut batches: B
     if command.temporary {
         return Err(SqlError::unsupported("a temporary table would end with its call"));
     }
-    if let Some(catalog) = command.catalog.filter(|catalog| !catalog.is_empty() && catalog != DATABASE) {
-        return Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{catalog}\" does not exist")));
+    if let Some(catalog) = command.catalog.filter(|catalog| !catalog.is_empty() && catalog != call.session.database()) {
+        call.catalog().database_by_name(&catalog)?;
+        return Err(SqlError::unsupported(format!("cross-database references are not implemented: \"{catalog}\""))
+            .with_hint("The header \"database\" chooses the database of a call."));
     }
     let table = Name { schema: command.schema.filter(|schema| !schema.is_empty()), name: command.table };
     let schema = batches.next().await?.ok_or_else(|| malformed("the request has no schema"))?.schema();

@@ -24,7 +24,7 @@ impl Queries {
         caller: Arc<Caller>,
         ticket: Handle,
     ) -> Result<BoxStream<'static, Result<Part, SqlError>>, SqlError> {
-        self.running().insert((caller.role.id, ticket.query), Arc::downgrade(&caller.cancel));
+        self.running().insert((caller.permit.role.id, ticket.query), Arc::downgrade(&caller.cancel));
         Ok(caller.stream(ticket.into_script()?))
     }
 

@@ -1,0 +1,151 @@
+//! Copies the definitions of a template into a new database. Every copy gets a new OID. Hypertables keep their numbers,
+//! which only their own database looks up, and which the configurations of jobs contain.
+
+use std::collections::BTreeMap;
+
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::job::{Job, JobHistory};
+use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
+use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::role::{Access, BOOTSTRAP, DATABASE_OWNER, DefaultGrant};
+use meridian_proto::schema::Column;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{CatalogVersion, DatabaseId, JobId, TableId};
+
+use super::Catalog;
+
+/// The OIDs of the copies, by those of the template's objects.
+struct Renumbering(BTreeMap<u32, u32>);
+
+impl Catalog {
+    pub(super) fn copy_template(&mut self, version: CatalogVersion, template: DatabaseId, database: DatabaseId) {
+        let tables = self.tables.values().filter(|of| of.database == template && workspace_of(&of.namespace).is_none());
+        let tables: Vec<Table> = tables.map(|table| Table::clone(table)).collect();
+        let objects = self.objects_in(template).filter(|object| workspace_of(&object.namespace).is_none());
+        let objects: Vec<Object> = objects.map(|object| Object::clone(object)).collect();
+        let mut oids: BTreeMap<u32, u32> = oids_of(&tables, &objects).map(|oid| (oid, 0)).collect();
+        oids.values_mut().for_each(|oid| *oid = self.next_oid());
+        oids.insert(template.public_schema(), database.public_schema());
+        let oids = Renumbering(oids);
+        for table in tables {
+            let mut table = oids.table(Table { database, created: version, ..table });
+            if table.hypertable().is_none() {
+                table.group = self.create_reference_group(table.id);
+            }
+            self.put_table(table);
+        }
+        for mut object in objects {
+            // The source's chunks list the changes since the last refresh, and their copies will not.
+            if let Some(aggregate) = object.continuous_mut() {
+                let unknown = self.chunks_of(aggregate.source).map(|chunk| chunk.range);
+                aggregate.progress.stale = aggregate.progress.stale.with(unknown).bounded();
+            }
+            self.put_object(oids.object(Object { database, ..object }));
+        }
+        self.copy_attachments(&oids);
+        self.copy_jobs(&oids, template, database);
+        for mut role in self.roles_with_defaults_in(template) {
+            let own = role.defaults.iter().filter(|default| default.database == template);
+            let copies: Vec<_> = own.map(|default| DefaultGrant { database, ..default.clone() }).collect();
+            role.defaults.extend(copies);
+            self.put_role(role);
+        }
+    }
+
+    /// Owners, grants and comments.
+    fn copy_attachments(&mut self, oids: &Renumbering) {
+        for (old, new) in &oids.0 {
+            let Some(access) = self.access.get(old) else { continue };
+            // The schema `public` of the first database is older than the role that owns it in all others.
+            let is_first = *old == DatabaseId::MAIN.public_schema() && access.owner == BOOTSTRAP;
+            let owner = if is_first { DATABASE_OWNER } else { access.owner };
+            self.put_access(Access { object: *new, owner, grants: access.grants.clone() });
+        }
+        let copy = |comment: &Comment| Some(Comment { object: *oids.0.get(&comment.object)?, ..comment.clone() });
+        let comments: Vec<_> = self.comments.values().filter_map(|comment| copy(comment)).collect();
+        comments.into_iter().for_each(|comment| self.put_comment(comment));
+    }
+
+    fn copy_jobs(&mut self, oids: &Renumbering, template: DatabaseId, database: DatabaseId) {
+        let is_copied = |job: &Job| job.action.is_some() || oids.0.contains_key(&job.table.0);
+        let jobs = self.jobs.values().filter(|job| job.database == template && !job.is_backup_policy());
+        for job in jobs.filter(|job| is_copied(job)).map(|job| Job::clone(job)).collect::<Vec<_>>() {
+            self.counters.job += 1;
+            let (id, table) = (JobId(self.counters.job), oids.of_table(job.table));
+            let history = JobHistory { next_start: job.history.next_start, ..JobHistory::default() };
+            self.put_job(Job { id, database, table, history, ..job });
+        }
+    }
+}
+
+fn oids_of<'a>(tables: &'a [Table], objects: &'a [Object]) -> impl Iterator<Item = u32> + 'a {
+    let checks = objects.iter().flat_map(|object| match &object.kind {
+        ObjectKind::Domain(domain) => domain.checks.as_slice(),
+        _ => &[],
+    });
+    let constraints = tables.iter().flat_map(|table| &table.constraints).chain(checks).map(|of| of.oid);
+    tables.iter().map(|table| table.id.0).chain(objects.iter().map(|object| object.oid)).chain(constraints)
+}
+
+impl Renumbering {
+    fn of(&self, oid: u32) -> u32 {
+        self.0.get(&(oid & !ARRAY_OID_BIT)).map_or(oid, |new| new | (oid & ARRAY_OID_BIT))
+    }
+
+    fn of_table(&self, table: TableId) -> TableId {
+        TableId(self.of(table.0))
+    }
+
+    fn table(&self, mut table: Table) -> Table {
+        table.id = self.of_table(table.id);
+        table.schema.columns.iter_mut().for_each(|column| self.column(column));
+        table.constraints.iter_mut().for_each(|constraint| self.constraint(constraint));
+        table
+    }
+
+    fn object(&self, mut object: Object) -> Object {
+        object.oid = self.of(object.oid);
+        match &mut object.kind {
+            ObjectKind::Sequence(sequence) => sequence.owner.iter_mut().for_each(|of| of.0 = self.of_table(of.0)),
+            ObjectKind::View(view) => {
+                if let Some(aggregate) = &mut view.continuous {
+                    aggregate.materialization = self.of_table(aggregate.materialization);
+                    aggregate.source = self.of_table(aggregate.source);
+                }
+                if let Some(materialized) = &mut view.materialized {
+                    materialized.table = self.of_table(materialized.table);
+                    object.name = materialized.object_name();
+                }
+            }
+            ObjectKind::Domain(domain) => {
+                self.column(&mut domain.value);
+                domain.checks.iter_mut().for_each(|check| self.constraint(check));
+            }
+            ObjectKind::Composite(attributes) => attributes.iter_mut().for_each(|column| self.column(column)),
+            ObjectKind::Trigger(trigger) => {
+                (trigger.table, trigger.function) = (self.of_table(trigger.table), self.of(trigger.function));
+                object.name = trigger.object_name();
+            }
+            ObjectKind::Schema | ObjectKind::Enum(_) | ObjectKind::Routine(_) => {}
+        }
+        object
+    }
+
+    fn column(&self, column: &mut Column) {
+        match &mut column.modifier {
+            Some(Modifier::UserType(oid)) => *oid = self.of(*oid),
+            Some(Modifier::Domain { oid, type_oid, .. }) => {
+                (*oid, *type_oid) = (self.of(*oid), type_oid.map(|oid| self.of(oid)));
+            }
+            _ => {}
+        }
+    }
+
+    fn constraint(&self, constraint: &mut Constraint) {
+        constraint.oid = self.of(constraint.oid);
+        if let ConstraintKind::Foreign(foreign) = &mut constraint.kind {
+            foreign.table = self.of_table(foreign.table);
+        }
+    }
+}

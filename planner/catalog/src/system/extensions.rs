@@ -1,0 +1,61 @@
+//! Extensions. All their functions are built in, so CREATE EXTENSION only lists one for programs that look for it.
+
+use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
+
+use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION};
+use super::values::Named;
+use crate::statement_catalog::StatementCatalog;
+
+struct Extension {
+    oid: u32,
+    name: &'static str,
+    version: &'static str,
+    about: &'static str,
+}
+
+/// pg_dump takes an extension below the first OID of users for a part of PostgreSQL, and leaves it out. The catalog's
+/// own OIDs stay below this one.
+const UNUSED_OID: u32 = u32::MAX / 2;
+
+/// Every database has the first one.
+const EXTENSIONS: [Extension; 3] = [
+    Extension { oid: EXTENSION_OID, name: EXTENSION, version: EXTENSION_VERSION, about: EXTENSION_ABOUT },
+    Extension { oid: UNUSED_OID, name: "pgcrypto", version: "1.3", about: "Hashes and random bytes" },
+    Extension { oid: UNUSED_OID + 1, name: "uuid-ossp", version: "1.1", about: "UUIDs of versions 1, 3, 4 and 5" },
+];
+
+/// Whether a database has the extension only after CREATE EXTENSION.
+#[must_use]
+pub fn is_optional_extension(name: &str) -> bool {
+    EXTENSIONS[1..].iter().any(|extension| extension.name == name)
+}
+
+pub(super) fn installed(catalog: &StatementCatalog) -> Vec<Named> {
+    let row = |extension: &Extension| {
+        vec![
+            ("oid", extension.oid.into()),
+            ("extname", extension.name.into()),
+            ("extowner", BOOTSTRAP.0.into()),
+            ("extnamespace", PUBLIC_SCHEMA_OID.into()),
+            ("extversion", extension.version.into()),
+        ]
+    };
+    EXTENSIONS.iter().filter(|extension| is_installed(catalog, extension)).map(row).collect()
+}
+
+pub(super) fn available(catalog: &StatementCatalog) -> Vec<Named> {
+    let row = |extension: &Extension| {
+        vec![
+            ("name", extension.name.into()),
+            ("default_version", extension.version.into()),
+            ("installed_version", is_installed(catalog, extension).then_some(extension.version).into()),
+            ("comment", extension.about.into()),
+        ]
+    };
+    EXTENSIONS.iter().map(row).collect()
+}
+
+fn is_installed(catalog: &StatementCatalog, extension: &Extension) -> bool {
+    let database = catalog.view.database(catalog.view.current_database());
+    extension.name == EXTENSION || database.is_some_and(|of| of.extensions.iter().any(|name| name == extension.name))
+}

@@ -1,0 +1,266 @@
+//! CREATE, ALTER and DROP DATABASE. Like roles, databases belong to the cluster, and change at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_pgtypes::Encoding;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::peers::Peers;
+use meridian_planner_catalog::actor::role_id;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statements::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::database::Database;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, DUPLICATE_DATABASE, INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_CATALOG_NAME,
+    INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE, UNDEFINED_OBJECT, WARNING, WRONG_OBJECT_TYPE,
+};
+use meridian_proto::wire::{SessionActivity, SignalSessionRequest};
+use meridian_proto::{CommandId, DatabaseId, RoleId};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::done;
+use super::roles::{TRIES_MAX, refused};
+use crate::session::Session;
+use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
+use crate::stream::check;
+
+/// Longest wait for the other sessions of a database to end, as in PostgreSQL. A client may have just closed one.
+const LEAVE_WAIT: Duration = Duration::from_secs(5);
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+impl Session {
+    pub(crate) async fn change_databases(
+        &mut self,
+        statement: &DatabaseStatement,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let (name, tag) = (statement.name.as_str(), statement.tag());
+        self.check_may_write(tag)?;
+        if matches!(statement.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) {
+            self.check_outside_block(tag)?;
+            if self.code.is_nested() {
+                return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{tag} cannot be executed from a function")));
+            }
+        }
+        let catalog = self.describing_catalog(true).await?;
+        match &statement.action {
+            DatabaseAction::Create(options) => self.create_database(name, options, &catalog, cancel).await?,
+            DatabaseAction::Alter(options) => {
+                let id = owned_database(name, &catalog)?.id;
+                if options.allows_connections == Some(false) && id == self.database_id() {
+                    return Err(SqlError::new(
+                        INVALID_PARAMETER_VALUE,
+                        "cannot disallow connections for current database",
+                    ));
+                }
+                self.alter_database(id, cancel, |database| set_options(database, options)).await?;
+            }
+            DatabaseAction::Rename(to) => self.rename_database(name, to, &catalog, cancel).await?,
+            DatabaseAction::Drop { if_exists, is_forced } => match owned_database(name, &catalog) {
+                Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => self.skip_if(*if_exists, missing)?,
+                database => self.drop_database(&*database?, *is_forced, &catalog, cancel).await?,
+            },
+        }
+        Ok(done(tag))
+    }
+
+    async fn create_database(
+        &mut self,
+        name: &str,
+        options: &DatabaseOptions,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let owner = options.owner.as_ref().map_or(Ok(catalog.actor.role), |owner| role_id(&catalog.view, owner))?;
+        options.encoding.as_deref().map(check_encoding).transpose()?;
+        check_creates(catalog, "create database")?;
+        if !catalog.actor.is_member(owner) {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
+        }
+        let template = template(options.template.as_deref().unwrap_or("template1"), catalog)?;
+        check_free(name, catalog)?;
+        self.wait_until_alone(&template, false, catalog, cancel).await?;
+        if let Some(locale) = options.collations.iter().find(|locale| !orders_by_bytes(locale)) {
+            let message = format!("texts are ordered by their bytes, as with locale \"C\", and not by \"{locale}\"");
+            self.notice("WARNING", WARNING, message);
+        }
+        let workspace = self.gateway.transactions.open_workspace(self.gateway.node).await?;
+        let mut database = Database { builder: Some(workspace.oid()), ..Database::new(DatabaseId::default(), name) };
+        set_options(&mut database, options);
+        let built = self.build_database(database, owner, template.id, cancel).await;
+        // An unfinished database goes with the workspace, and leaves its name free.
+        workspace.close().await;
+        built
+    }
+
+    async fn build_database(
+        &mut self,
+        database: Database,
+        owner: RoleId,
+        template: DatabaseId,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (ts, version, view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
+        let (view, command) = (view.of_database(template), CommandId(0));
+        let snapshot = StatementSnapshot { ts, version, view, command, unseen: command };
+        let create = Command::CreateDatabase { database: Box::new(database), owner, template };
+        let (Reply::Oid(oid), view) = self.propose_private(create).await? else {
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID"));
+        };
+        self.copy_rows(&snapshot, &view.of_database(DatabaseId(oid)), cancel).await?;
+        self.alter_database(DatabaseId(oid), cancel, |database| database.builder = None).await
+    }
+
+    async fn rename_database(
+        &mut self,
+        name: &str,
+        to: &str,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let database = owned_database(name, catalog)?;
+        check_creates(catalog, "rename database")?;
+        check_free(to, catalog)?;
+        if database.id == self.database_id() {
+            return Err(SqlError::unsupported("current database cannot be renamed"));
+        }
+        self.wait_until_alone(&database, false, catalog, cancel).await?;
+        self.alter_database(database.id, cancel, |database| to.clone_into(&mut database.name)).await
+    }
+
+    async fn drop_database(
+        &mut self,
+        database: &Database,
+        is_forced: bool,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        if database.is_template {
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot drop a template database"));
+        }
+        if database.id == self.database_id() {
+            return Err(SqlError::new(OBJECT_IN_USE, "cannot drop the currently open database"));
+        }
+        self.wait_until_alone(database, is_forced, catalog, cancel).await?;
+        let deadline = Instant::now() + LEAVE_WAIT;
+        loop {
+            match self.propose(Command::DropDatabase(database.id), cancel).await {
+                // A job, or a session that has just ended, may still claim a table.
+                Err(busy) if busy.sqlstate == SERIALIZATION_FAILURE && Instant::now() < deadline => {}
+                dropped => return dropped.map(drop),
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// Changes a database as it is now, again if somebody else has changed it meanwhile.
+    pub(super) async fn alter_database(
+        &mut self,
+        id: DatabaseId,
+        cancel: &CancellationToken,
+        change: impl Fn(&mut Database),
+    ) -> Result<(), SqlError> {
+        let mut tries = 0;
+        loop {
+            let view = self.describing_catalog(true).await?.view;
+            let dropped = || SqlError::new(INVALID_CATALOG_NAME, "the database was dropped");
+            let mut database = Database::clone(view.database(id).ok_or_else(dropped)?);
+            change(&mut database);
+            match self.propose(Command::AlterDatabase(Box::new(database)), cancel).await {
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    /// Waits until no other session on any access node is in a database. `is_forced` ends them first.
+    async fn wait_until_alone(
+        &self,
+        database: &Database,
+        is_forced: bool,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let peers = Peers { cluster: self.gateway.cluster.clone(), node: self.gateway.node };
+        let deadline = Instant::now() + LEAVE_WAIT;
+        loop {
+            let mut others = peers.sessions().await?;
+            others.retain(|session| session.database == database.id.wire() && session.pid != self.pid);
+            if others.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(in_use(database, &others));
+            }
+            if is_forced {
+                others.iter().try_for_each(|session| catalog.check_may_signal(&session.user))?;
+                for session in others {
+                    peers.signal(&SignalSessionRequest { pid: session.pid, terminates: true, secret: None }).await;
+                }
+            }
+            check(cancel)?;
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+}
+
+/// Finds a database that the statement's role must own.
+pub(super) fn owned_database(name: &str, catalog: &StatementCatalog) -> Result<Arc<Database>, SqlError> {
+    let database = catalog.view.database_by_name(name)?;
+    catalog.check_owner(database.id.0, "database", name).map(|()| Arc::clone(database))
+}
+
+fn template(name: &str, catalog: &StatementCatalog) -> Result<Arc<Database>, SqlError> {
+    let missing = |_| SqlError::new(INVALID_CATALOG_NAME, format!("template database \"{name}\" does not exist"));
+    let template = catalog.view.database_by_name(name).map_err(missing)?;
+    if !template.is_template && owned_database(name, catalog).is_err() {
+        return Err(refused(&format!("copy database \"{name}\"")));
+    }
+    Ok(Arc::clone(template))
+}
+
+fn set_options(database: &mut Database, options: &DatabaseOptions) {
+    database.is_template = options.is_template.unwrap_or(database.is_template);
+    database.allows_connections = options.allows_connections.unwrap_or(database.allows_connections);
+    database.connections_max = options.connections_max.unwrap_or(database.connections_max);
+}
+
+fn check_creates(catalog: &StatementCatalog, what: &str) -> Result<(), SqlError> {
+    if catalog.actor.creates_databases || catalog.actor.is_superuser { Ok(()) } else { Err(refused(what)) }
+}
+
+fn check_free(name: &str, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    match catalog.view.database_by_name(name) {
+        Ok(_) => Err(SqlError::new(DUPLICATE_DATABASE, format!("database \"{name}\" already exists"))),
+        Err(_) => Ok(()),
+    }
+}
+
+/// PostgreSQL also takes the number of an encoding, and that of UTF8 is 6.
+fn check_encoding(name: &str) -> Result<(), SqlError> {
+    match Encoding::parse(name, String::new) {
+        Ok(encoding) if encoding.name() == "UTF8" => Ok(()),
+        _ if name == "6" => Ok(()),
+        Err(error) if error.sqlstate == INVALID_PARAMETER_VALUE => {
+            Err(SqlError::new(UNDEFINED_OBJECT, format!("{name} is not a valid encoding name")))
+        }
+        _ => Err(SqlError::unsupported(format!("databases in encoding {name} are not supported"))
+            .with_hint("Use UTF8. Clients may still choose another client_encoding.")),
+    }
+}
+
+fn orders_by_bytes(locale: &str) -> bool {
+    ["", "C", "POSIX"].contains(&locale.split('.').next().unwrap_or_default())
+}
+
+fn in_use(database: &Database, others: &[SessionActivity]) -> SqlError {
+    let detail = match others.len() {
+        1 => "There is 1 other session using the database.".to_owned(),
+        count => format!("There are {count} other sessions using the database."),
+    };
+    let message = format!("database \"{}\" is being accessed by other users", database.name);
+    SqlError::new(OBJECT_IN_USE, message).with_detail(detail)
+}

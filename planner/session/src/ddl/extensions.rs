@@ -1,0 +1,91 @@
+//! CREATE and DROP EXTENSION. The functions of all extensions are built in, so these only change a database's list.
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_catalog::system::{EXTENSION, is_optional_extension};
+use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
+use tokio_util::sync::CancellationToken;
+
+use super::done;
+use crate::session::Session;
+
+/// The extensions that every database has.
+const ALWAYS: [&str; 3] = [EXTENSION, "timescaledb_toolkit", "plpgsql"];
+
+impl Session {
+    pub(crate) async fn create_extension(
+        &mut self,
+        name: &str,
+        if_not_exists: bool,
+        schema: Option<&str>,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = "CREATE EXTENSION";
+        let exists = SqlError::new(DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
+        // Scripts for a new database leave out IF NOT EXISTS.
+        if ALWAYS.contains(&name) {
+            return self.skip_if(true, exists).map(|()| done(tag));
+        }
+        if !is_optional_extension(name) {
+            return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
+        }
+        self.check_may_write(tag)?;
+        let catalog = self.catalog_now(cancel).await?;
+        if has_extension(&catalog, name) {
+            return self.skip_if(if_not_exists, exists).map(|()| done(tag));
+        }
+        if schema.is_some_and(|schema| schema != PUBLIC && schema != "pg_catalog") {
+            return Err(SqlError::unsupported(format!("extension \"{name}\" must be installed in schema public")));
+        }
+        catalog.check_database(Privileges::CREATE)?;
+        self.list_extension(name, true, cancel).await.map(|()| done(tag))
+    }
+
+    pub(crate) async fn drop_extensions(
+        &mut self,
+        names: &[String],
+        if_exists: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let tag = "DROP EXTENSION";
+        self.check_may_write(tag)?;
+        let (catalog, mut dropped) = (self.catalog_now(cancel).await?, Vec::new());
+        for name in names {
+            if ALWAYS.contains(&name.as_str()) {
+                return Err(SqlError::unsupported(format!("extension \"{name}\" is built in, and cannot be dropped")));
+            } else if has_extension(&catalog, name) {
+                catalog.check_database(Privileges::CREATE)?;
+                dropped.push(name);
+            } else {
+                self.skip_if(
+                    if_exists,
+                    SqlError::new(UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist")),
+                )?;
+            }
+        }
+        for name in dropped {
+            self.list_extension(name, false, cancel).await?;
+        }
+        Ok(done(tag))
+    }
+
+    async fn list_extension(
+        &mut self,
+        name: &str,
+        is_listed: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.alter_database(self.database_id(), cancel, |database| {
+            database.extensions.retain(|known| known != name);
+            database.extensions.extend(is_listed.then(|| name.to_owned()));
+        })
+        .await
+    }
+}
+
+fn has_extension(catalog: &StatementCatalog, name: &str) -> bool {
+    let database = catalog.view.database(catalog.view.current_database());
+    database.is_some_and(|database| database.extensions.iter().any(|known| known == name))
+}

@@ -1,0 +1,140 @@
+//! Plain materialized views. Each is a table with the view's name, and a hidden view with its query. A refresh replaces
+//! all rows in one transaction, so readers see the old rows until it commits.
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::actor::role_name;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, Insert, InsertSource, NewObject};
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Materialized, Object, ObjectKind, View};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+use meridian_proto::table_lock::LockMode;
+use meridian_proto::workspace::workspace_of;
+use tokio_util::sync::CancellationToken;
+
+use super::done;
+use crate::dml::table_writer::TableWriter;
+use crate::session::Session;
+use crate::transaction::pending_ddl::path;
+
+const CREATE: &str = "CREATE MATERIALIZED VIEW";
+const REFRESH: &str = "REFRESH MATERIALIZED VIEW";
+
+impl Session {
+    pub(crate) async fn create_materialized(
+        &mut self,
+        create: &CreateTableAs,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(CREATE)?;
+        let catalog = self.catalog_now(cancel).await?;
+        let namespace = catalog.namespace_for_new(&create.table)?;
+        if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
+            return self.skip_if(create.if_not_exists, taken).map(|()| done(CREATE));
+        }
+        let kind = NewObject::View { query: with_column_names(create), columns: Vec::new() };
+        let view = CreateObject { name: create.table.clone(), kind, replaces: false, if_not_exists: false };
+        let mut query = self.new_object(&view, &catalog).await?;
+        if workspace_of(&query.namespace).is_some() {
+            return Err(SqlError::unsupported("materialized views must not use temporary tables or views"));
+        }
+        let filled = self.create_table_as(create, &[], cancel).await?;
+        let name = Name { schema: Some(namespace), name: create.table.name.clone() };
+        let table = self.describing_catalog(false).await?.target(&name)?.id;
+        let materialized = Materialized { table, is_populated: create.has_rows };
+        (view_in(&mut query)?.materialized, query.name) = (Some(materialized), materialized.object_name());
+        self.keep_new_object(query, &catalog).await?;
+        Ok(if create.has_rows { filled } else { done(CREATE) })
+    }
+
+    pub(crate) async fn refresh_materialized(
+        &mut self,
+        name: &Name,
+        has_rows: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write(REFRESH)?;
+        let catalog = self.catalog_now(cancel).await?;
+        let table = plain_materialized(name, &catalog)?.ok_or_else(|| cannot_refresh(name, &catalog))?;
+        self.lock_definition(&table, LockMode::Exclusive, &catalog, cancel).await?;
+        self.lock_table(table.id, None, cancel).await?;
+        if self.keeps_snapshot() {
+            self.check_no_newer_rows(&path(&table), cancel).await?;
+        }
+        self.empty_tables(std::slice::from_ref(&table), cancel).await?;
+        let mut query = Object::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
+        if has_rows {
+            // The query may call its owner's code, which must not get the privileges of a superuser who refreshes.
+            let is_new = catalog.is_new_object(query.oid);
+            let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner).filter(|_| !is_new);
+            let before = owner.map(|owner| self.switch_role(owner));
+            let filled = self.store_result(&table, view_in(&mut query)?, cancel).await;
+            before.into_iter().for_each(|before| drop(self.switch_role(before)));
+            filled?;
+        }
+        if catalog.is_populated(table.id) != has_rows {
+            view_in(&mut query)?.materialized = Some(Materialized { table: table.id, is_populated: has_rows });
+            self.keep(Command::AlterObject(query))?;
+            // A new version of the table ends the plans that are cached for it.
+            let (table, _) = self.definition(table.id).await?;
+            self.keep_table(table)?;
+        }
+        Ok(done(REFRESH))
+    }
+
+    async fn store_result(
+        &mut self,
+        table: &Arc<Table>,
+        view: &View,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (snapshot, query) = (self.statement_snapshot(cancel).await?, parse_query_text(&view.query)?);
+        let catalog = self.statement_catalog(&snapshot);
+        let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
+        let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+        let source = InsertSource::Query(Arc::clone(&query));
+        let insert =
+            Insert { table: name, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
+        let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
+        self.insert_query(&mut writer, &insert, &query, &[], &[]).await?;
+        self.finish(writer).await.map(drop)
+    }
+}
+
+/// The plain materialized view of this name, which the statement's role must own; `None` for all other names.
+pub(super) fn plain_materialized(name: &Name, catalog: &StatementCatalog) -> Result<Option<Arc<Table>>, SqlError> {
+    let table = catalog.resolve(name).filter(|table| catalog.query_of(table.id).is_some());
+    table.map(|table| catalog.check_table_owner(&table).map(|()| table)).transpose()
+}
+
+/// A dump shows only the query, so the query must give the names of the columns.
+fn with_column_names(create: &CreateTableAs) -> String {
+    if create.columns.is_empty() {
+        return create.query.to_string();
+    }
+    let names: Vec<_> = create.columns.iter().map(|name| quote_identifier(name)).collect();
+    format!("SELECT * FROM ({}) AS named ({})", create.query, names.join(", "))
+}
+
+fn view_in(object: &mut Object) -> Result<&mut View, SqlError> {
+    match &mut object.kind {
+        ObjectKind::View(view) => Ok(view),
+        _ => Err(SqlError::new(INTERNAL_ERROR, "a materialized view has no query")),
+    }
+}
+
+fn cannot_refresh(name: &Name, catalog: &StatementCatalog) -> SqlError {
+    if catalog.aggregate(name).is_some() {
+        return SqlError::unsupported("operation not supported on continuous aggregate")
+            .with_hint("Use CALL refresh_continuous_aggregate(...), or a refresh policy.");
+    }
+    let other = || SqlError::unsupported(format!("\"{}\" is not a materialized view", name.name));
+    catalog.namespace_of(name).map_or_else(|| name.not_found(), |_| other())
+}

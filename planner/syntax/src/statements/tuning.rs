@@ -1,0 +1,98 @@
+//! Statements and clauses that tune PostgreSQL's heaps, statistics and replication. They change no result, and are
+//! accepted without effect.
+
+use std::borrow::Cow;
+
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_planner_base::error::SqlError;
+
+use crate::tokens::Cursor;
+
+/// The tag of a whole statement that has nothing to do. All that was acknowledged is on the disks already.
+pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
+    if cursor.is_word("checkpoint") {
+        return (cursor.rest().len() == 1).then_some("CHECKPOINT");
+    }
+    let tags = [("create", "CREATE STATISTICS"), ("alter", "ALTER STATISTICS"), ("drop", "DROP STATISTICS")];
+    let found = tags.into_iter().find(|(verb, _)| cursor.is_word(verb) && cursor.is_word_at(1, "statistics"));
+    found.map(|(_, tag)| tag)
+}
+
+/// The tokens of a statement without `USING INDEX TABLESPACE name`.
+pub(crate) fn without_index_tablespaces(tokens: &[TokenWithSpan]) -> Cow<'_, [TokenWithSpan]> {
+    const WORDS: [&str; 3] = ["using", "index", "tablespace"];
+    let mut cursor = Cursor::new("", tokens);
+    if !(cursor.is_word("create") || cursor.is_word("alter")) {
+        return Cow::Borrowed(tokens);
+    }
+    let mut kept = Vec::with_capacity(tokens.len());
+    while let Some(token) = cursor.rest().first() {
+        if !cursor.eat_words(&WORDS) {
+            kept.push(token.clone());
+        }
+        cursor.skip(1);
+    }
+    Cow::Owned(kept)
+}
+
+/// The actions of an ALTER TABLE, each without its comma.
+pub(crate) fn actions(tokens: &[TokenWithSpan]) -> impl Iterator<Item = &[TokenWithSpan]> {
+    let mut depth = 0;
+    tokens.split(move |token| {
+        match token.token {
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ => {}
+        }
+        depth == 0 && token.token == Token::Comma
+    })
+}
+
+/// Reads an action of ALTER TABLE if it only tunes. Returns the column that it names, if any.
+pub(crate) fn tuning_action(cursor: &mut Cursor) -> Result<Option<Option<String>>, SqlError> {
+    let named: [&[&str]; 3] = [&["set", "tablespace"], &["cluster", "on"], &["replica", "identity", "using", "index"]];
+    let whole: [&[&str]; 7] = [
+        &["replica", "identity", "default"],
+        &["replica", "identity", "full"],
+        &["replica", "identity", "nothing"],
+        &["set", "without", "cluster"],
+        &["set", "without", "oids"],
+        &["set", "logged"],
+        &["set", "access", "method", "heap"],
+    ];
+    let mut column = None;
+    if named.into_iter().any(|words| cursor.eat_words(words)) {
+        cursor.identifier()?;
+    } else if cursor.eat_word("alter") {
+        cursor.eat_word("column");
+        column = Some(cursor.identifier()?);
+        if !tunes_column(cursor)? {
+            return Ok(None);
+        }
+    } else if !whole.into_iter().any(|words| cursor.eat_words(words)) {
+        return Ok(None);
+    }
+    cursor.expect_end().map(|()| Some(column))
+}
+
+fn tunes_column(cursor: &mut Cursor) -> Result<bool, SqlError> {
+    if cursor.eat_words(&["set", "statistics"]) {
+        cursor.eat(&Token::Minus);
+        let error = cursor.error();
+        return if let Some(Token::Number(..)) = cursor.advance() { Ok(true) } else { Err(error) };
+    }
+    if cursor.eat_words(&["set", "storage"]) || cursor.eat_words(&["set", "compression"]) {
+        return cursor.identifier().map(|_| true);
+    }
+    skips_options(cursor)
+}
+
+/// Skips `SET (...)` or `RESET (...)`. Returns whether one of them was there.
+pub(crate) fn skips_options(cursor: &mut Cursor) -> Result<bool, SqlError> {
+    let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
+    if !(has_list && (cursor.is_word("set") || cursor.is_word("reset"))) {
+        return Ok(false);
+    }
+    cursor.skip(2);
+    cursor.up_to_close().map(|_| true)
+}

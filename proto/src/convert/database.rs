@@ -1,0 +1,39 @@
+//! Databases.
+
+use crate::database::{Database, DatabaseSetting};
+use crate::ids::{DatabaseId, RoleId};
+use crate::wire;
+
+impl From<Database> for wire::Database {
+    fn from(database: Database) -> Self {
+        let setting = |DatabaseSetting { role, name, value }| wire::DatabaseSetting { role: role.0, name, value };
+        Self {
+            id: database.id.wire(),
+            name: database.name,
+            revision: database.revision,
+            is_template: database.is_template,
+            allows_connections: database.allows_connections,
+            connections_max: database.connections_max,
+            settings: database.settings.into_iter().map(setting).collect(),
+            extensions: database.extensions,
+            builder: database.builder,
+        }
+    }
+}
+
+impl From<wire::Database> for Database {
+    fn from(wire: wire::Database) -> Self {
+        let setting = |wire::DatabaseSetting { role, name, value }| DatabaseSetting { role: RoleId(role), name, value };
+        Self {
+            id: DatabaseId::of_wire(wire.id),
+            name: wire.name,
+            revision: wire.revision,
+            is_template: wire.is_template,
+            allows_connections: wire.allows_connections,
+            connections_max: wire.connections_max,
+            settings: wire.settings.into_iter().map(setting).collect(),
+            extensions: wire.extensions,
+            builder: wire.builder,
+        }
+    }
+}

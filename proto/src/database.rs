@@ -1,0 +1,103 @@
+//! Databases. Each has its own schemas, tables, objects and jobs. Roles, nodes and OIDs belong to the cluster.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use crate::ids::{DatabaseId, RoleId};
+use crate::refusal::Refusal;
+use crate::role::{EVERYBODY, Role};
+use crate::sqlstate::INVALID_CATALOG_NAME;
+
+/// The database of clients that name none.
+pub const MAIN_NAME: &str = "meridian";
+
+pub type Databases = BTreeMap<DatabaseId, Arc<Database>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Database {
+    pub id: DatabaseId,
+    pub name: String,
+    /// Raised by each change, so that no change overwrites another one.
+    pub revision: u32,
+    /// Whether every role with CREATEDB may copy the database.
+    pub is_template: bool,
+    pub allows_connections: bool,
+    /// `None`: no limit.
+    pub connections_max: Option<u32>,
+    pub settings: Vec<DatabaseSetting>,
+    /// Names of the extensions that users have created.
+    pub extensions: Vec<String>,
+    /// The workspace that still copies the template's rows. The database is hidden so long, and is dropped with it.
+    pub builder: Option<u32>,
+}
+
+/// A parameter that sessions in a database begin with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseSetting {
+    /// [`EVERYBODY`] for the sessions of all roles.
+    pub role: RoleId,
+    pub name: String,
+    pub value: String,
+}
+
+impl Database {
+    #[must_use]
+    pub fn new(id: DatabaseId, name: &str) -> Self {
+        Self {
+            id,
+            name: name.to_owned(),
+            revision: 0,
+            is_template: false,
+            allows_connections: true,
+            connections_max: None,
+            settings: Vec::new(),
+            extensions: Vec::new(),
+            builder: None,
+        }
+    }
+
+    /// The parameters that a role's sessions begin with. A later one overrides an earlier one.
+    #[must_use]
+    pub fn settings_of(&self, role: &Role) -> Vec<(String, String)> {
+        let of = |role: RoleId| {
+            self.settings.iter().filter(move |of| of.role == role).map(|of| (of.name.clone(), of.value.clone()))
+        };
+        of(EVERYBODY).chain(role.settings.iter().cloned()).chain(of(role.id)).collect()
+    }
+
+    /// As in TimescaleDB, the jobs of a template rest.
+    #[must_use]
+    pub fn runs_jobs(&self) -> bool {
+        self.allows_connections && !self.is_template && self.builder.is_none()
+    }
+}
+
+/// The databases of a catalog. It stores none until one of those that a cluster begins with is changed or added to.
+#[must_use]
+pub fn stored_or_initial(stored: &Databases) -> &Databases {
+    static INITIAL: LazyLock<Databases> = LazyLock::new(|| {
+        let template = |id, name| Database { is_template: true, ..Database::new(id, name) };
+        let all = [
+            Database::new(DatabaseId::MAIN, MAIN_NAME),
+            Database::new(DatabaseId::POSTGRES, "postgres"),
+            Database { allows_connections: false, ..template(DatabaseId::TEMPLATE0, "template0") },
+            template(DatabaseId::TEMPLATE1, "template1"),
+        ];
+        all.into_iter().map(|database| (database.id, Arc::new(database))).collect()
+    });
+    if stored.is_empty() { &INITIAL } else { stored }
+}
+
+/// The cluster's setting that exists between `timescaledb_pre_restore()` and `timescaledb_post_restore()`.
+#[must_use]
+pub fn restoring_setting(database: DatabaseId) -> String {
+    match database {
+        DatabaseId::MAIN => "timescaledb.restoring".to_owned(),
+        DatabaseId(oid) => format!("timescaledb.restoring.{oid}"),
+    }
+}
+
+#[must_use]
+pub fn no_database(name: &str) -> Refusal {
+    Refusal::catalog(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
+}
