@@ -32,6 +32,7 @@ mod signals;
 mod objects;
 
 mod dependencies;
+mod standard_usage;
 
 mod call;
 mod privileges;
@@ -84,7 +85,7 @@ pub(crate) fn system_table(
 
 fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
     let rows = if definition.schema == INFORMATION_SCHEMA {
-        information_schema::rows(catalog, definition.name)
+        information_schema::rows(catalog, definition.name).or_else(|| standard_usage::rows(catalog, definition.name))
     } else {
         catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
     };

@@ -1,6 +1,8 @@
 //! The system catalogs beside those of a PostgreSQL 15: every relation and column must be there, of the same type, but
 //! for the differences that are written down.
 
+use std::collections::HashMap;
+
 use crate::common::{Node, Postgres, Sql};
 
 /// What PostgreSQL has and Meridian has not, and the other way round, as a diff.
@@ -98,4 +100,70 @@ async fn keys_indexes_and_sequences_are_described_as_in_postgresql() {
     for question in QUESTIONS {
         assert_eq!(ours.rows(question).await, theirs.rows(question).await, "{question}");
     }
+}
+
+/// The OIDs of the varied schema, with names that are the same in both servers.
+const OBJECTS: &str = "\
+    SELECT oid, relname FROM pg_class WHERE relnamespace = 'app'::regnamespace
+    UNION SELECT oid, typname FROM pg_type WHERE typnamespace = 'app'::regnamespace
+    UNION SELECT oid, conname FROM pg_constraint WHERE connamespace = 'app'::regnamespace
+    UNION SELECT oid, proname FROM pg_proc WHERE pronamespace = 'app'::regnamespace
+    UNION SELECT oid, tgname FROM pg_trigger WHERE NOT tgisinternal
+    UNION SELECT 'app'::regnamespace::oid, 'app' UNION SELECT oid, rolname FROM pg_roles WHERE rolname = 'reader'";
+
+/// The rows of a catalog that are about the varied schema, with names in place of OIDs.
+async fn varied_rows(sql: &Sql, query: &str) -> Vec<Vec<String>> {
+    let objects = sql.rows(OBJECTS).await;
+    let names: HashMap<&str, &str> = objects.iter().filter_map(|row| row.split_once('|')).collect();
+    let named = |cell: &str| -> String {
+        let runs =
+            cell.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).map(String::from_utf8_lossy);
+        runs.map(|run| names.get(&*run).map_or(run.to_string(), |name| (*name).to_owned())).collect()
+    };
+    let is_own =
+        |row: &String| row.split('|').any(|cell| ["app", "reader"].contains(&cell) || names.contains_key(cell));
+    sql.rows(query).await.into_iter().filter(is_own).map(|row| row.split('|').map(named).collect()).collect()
+}
+
+/// `values.txt` has each catalog with other rows than PostgreSQL's, or with the columns whose values differ.
+#[tokio::test]
+async fn every_column_has_the_values_of_postgresql() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    let (ours, theirs) = (Sql::connect_to(node.sql_port(), "postgres").await, postgres.connect().await);
+    for statement in include_str!("system_catalogs/varied.sql").split_inclusive(";\n") {
+        tokio::join!(ours.run(statement), theirs.run(statement));
+    }
+    let catalogs = "SELECT table_schema || '.' || table_name, string_agg(column_name, ' ' ORDER BY ordinal_position)
+        FROM information_schema.columns
+        WHERE table_schema <> 'app' AND table_name NOT IN ('pg_settings', 'pg_backend_memory_contexts')
+        GROUP BY 1 ORDER BY 1";
+    let mut differences = String::new();
+    for catalog in theirs.rows(catalogs).await {
+        let (name, columns) = catalog.split_once('|').unwrap();
+        // Meridian has no system columns, no row types of tables, and no triggers for foreign keys.
+        let query = format!(
+            "SELECT * FROM {name} WHERE {}",
+            match name {
+                "pg_catalog.pg_attribute" => "attnum > 0",
+                "pg_catalog.pg_trigger" => "NOT tgisinternal",
+                "pg_catalog.pg_type" => "ltrim(typname, '_') NOT IN ('kinds', 'sites', 'readings', 'named')",
+                _ => "true",
+            }
+        );
+        let (found, expected) = tokio::join!(varied_rows(&ours, &query), varied_rows(&theirs, &query));
+        let sorted = |rows: &[Vec<String>], at: usize| {
+            let mut values: Vec<String> = rows.iter().map(|row| row[at].clone()).collect();
+            values.sort();
+            values
+        };
+        let differing = columns.split(' ').enumerate().filter(|(at, _)| sorted(&found, *at) != sorted(&expected, *at));
+        let differing: Vec<&str> = differing.map(|(_, column)| column).collect();
+        if found.len() != expected.len() {
+            differences.push_str(&format!("{name}: {} rows of {}\n", found.len(), expected.len()));
+        } else if !differing.is_empty() && !name.starts_with("pg_catalog.pg_stat") {
+            differences.push_str(&format!("{name}: {}\n", differing.join(" ")));
+        }
+    }
+    let stated = include_str!("system_catalogs/values.txt").split_inclusive('\n').filter(|line| !line.starts_with('#'));
+    assert!(differences == stated.collect::<String>(), "{differences}");
 }

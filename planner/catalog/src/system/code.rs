@@ -1,5 +1,7 @@
 //! Users' routines and triggers in `pg_catalog` and `information_schema`.
 
+use std::sync::Arc;
+
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine};
@@ -24,18 +26,43 @@ const PLPGSQL: u32 = 13_562;
 const RECORD: u32 = 2249;
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
-    let routines = || catalog.objects().into_iter().filter_map(|object| Some((definition_of(&object).ok()?, object)));
     match relation {
-        "pg_proc" => routines()
+        "pg_proc" => routines(catalog)
             .map(|(routine, object)| [procedure(catalog, &object, &routine), parameters(catalog, &routine)].concat())
             .collect(),
-        "routines" => routines().map(|(routine, object)| standard_routine(catalog, &object, &routine)).collect(),
+
         "pg_trigger" => catalog.triggers().map(|(object, trigger)| trigger_row(catalog, object.oid, trigger)).collect(),
         "triggers" => catalog
             .triggers()
             .flat_map(|(_, of)| events(of).filter_map(move |event| standard_trigger(catalog, of, event)))
             .collect(),
+        "triggered_update_columns" => catalog
+            .triggers()
+            .flat_map(|(_, of)| {
+                let named = standard_trigger(catalog, of, TriggerEvent::Update).unwrap_or_default();
+                let named: Named = named
+                    .into_iter()
+                    .filter(|(name, _)| name.starts_with("trigger_") || name.starts_with("event_object"))
+                    .collect();
+                of.columns
+                    .iter()
+                    .map(move |column| [named.clone(), vec![("event_object_column", column.as_str().into())]].concat())
+            })
+            .collect(),
         _ => Vec::new(),
+    }
+}
+
+pub(super) fn routines(catalog: &StatementCatalog) -> impl Iterator<Item = (Routine, Arc<Object>)> {
+    catalog.objects().into_iter().filter_map(|object| Some((definition_of(&object).ok()?, object)))
+}
+
+/// The name of the type that a routine returns.
+pub(super) fn result_type(routine: &Routine) -> &str {
+    match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
+        [] => routine.returns.as_deref().unwrap_or("void"),
+        [only] if !routine.is_procedure => only.type_name.as_str(),
+        _ => "record",
     }
 }
 
@@ -83,8 +110,8 @@ fn events(trigger: &Trigger) -> impl Iterator<Item = TriggerEvent> {
     TriggerEvent::ALL.into_iter().filter(|event| trigger.fires_on(*event))
 }
 
-fn type_oid(catalog: &StatementCatalog, name: &str) -> i64 {
-    type_by_name(name).ok().or_else(|| enums::oid_of(catalog, name)).unwrap_or(RECORD).into()
+pub(super) fn type_oid(catalog: &StatementCatalog, name: &str) -> u32 {
+    type_by_name(name).ok().or_else(|| enums::oid_of(catalog, name)).unwrap_or(RECORD)
 }
 
 fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
@@ -96,11 +123,6 @@ fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> 
         .iter()
         .map(|(name, value)| format!("{name}={}", if value.is_empty() { "\"\"" } else { value }))
         .collect();
-    let result = match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
-        [] => routine.returns.as_deref().unwrap_or("void"),
-        [only] if !routine.is_procedure => only.type_name.as_str(),
-        _ => "record",
-    };
     vec![
         ("oid", object.oid.into()),
         ("proname", routine.name.name.as_str().into()),
@@ -118,7 +140,7 @@ fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> 
         ("proretset", routine.returns_set.into()),
         ("provolatile", routine.stability.unwrap_or("VOLATILE")[..1].to_lowercase().into()),
         ("proparallel", "u".into()),
-        ("prorettype", type_oid(catalog, result).into()),
+        ("prorettype", type_oid(catalog, result_type(routine)).into()),
         ("prosrc", routine.body.as_str().into()),
         ("proconfig", (!settings.is_empty()).then_some(settings).into()),
         ("proacl", (!is_default).then(|| access_items(&catalog.view, &access, ObjectClass::Routine)).into()),
@@ -126,7 +148,7 @@ fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> 
 }
 
 fn parameters(catalog: &StatementCatalog, routine: &Routine) -> Named {
-    let (all, oid) = (&routine.parameters, |of: &Parameter| type_oid(catalog, &of.type_name));
+    let (all, oid) = (&routine.parameters, |of: &Parameter| i64::from(type_oid(catalog, &of.type_name)));
     let inputs: Vec<i64> = all.iter().filter(|of| of.is_input()).map(oid).collect();
     let letter = |of: &Parameter| match of.mode {
         Mode::In => "i",
@@ -159,28 +181,17 @@ fn trigger_row(catalog: &StatementCatalog, oid: u32, trigger: &Trigger) -> Named
         ("tgenabled", if trigger.is_enabled { "O" } else { "D" }.into()),
         ("tgnargs", (trigger.arguments.len() as i64).into()),
         ("tgattr", Value::Numbers(trigger.columns.iter().filter_map(number).collect())),
+        ("tgargs", Value::Bytes(trigger.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect())),
         ("tgqual", trigger.condition.clone().into()),
-    ]
-}
-
-fn standard_routine(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
-    vec![
-        ("specific_catalog", catalog.database.as_str().into()),
-        ("specific_schema", object.namespace.as_str().into()),
-        ("specific_name", format!("{}_{}", routine.name.name, object.oid).into()),
-        ("routine_catalog", catalog.database.as_str().into()),
-        ("routine_schema", object.namespace.as_str().into()),
-        ("routine_name", routine.name.name.as_str().into()),
-        ("routine_type", routine.word().to_uppercase().into()),
-        ("data_type", (!routine.is_procedure).then(|| routine.returns.as_deref().unwrap_or("record")).into()),
-        ("routine_definition", routine.body.as_str().into()),
-        ("external_language", routine.language.to_uppercase().into()),
-        ("security_type", if routine.is_definer { "DEFINER" } else { "INVOKER" }.into()),
     ]
 }
 
 fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: TriggerEvent) -> Option<Named> {
     let table = catalog.table(trigger.table).filter(|_| event != TriggerEvent::Truncate)?;
+    // Triggers of one kind fire in the order of their names.
+    let kind = |of: &Trigger| (of.table, of.is_before, of.is_for_rows);
+    let so_far =
+        catalog.triggers().filter(|(_, of)| kind(of) == kind(trigger) && of.fires_on(event) && of.name <= trigger.name);
     Some(vec![
         ("trigger_catalog", catalog.database.as_str().into()),
         ("trigger_schema", table.namespace.as_str().into()),
@@ -189,6 +200,7 @@ fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: Trigge
         ("event_object_catalog", catalog.database.as_str().into()),
         ("event_object_schema", table.namespace.as_str().into()),
         ("event_object_table", table.name.as_str().into()),
+        ("action_order", (so_far.count() as i64).into()),
         ("action_condition", trigger.condition.clone().into()),
         ("action_statement", action(catalog, trigger).into()),
         ("action_orientation", trigger.level().into()),

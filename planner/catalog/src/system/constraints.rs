@@ -24,6 +24,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_constraint" => constraint_row,
         "pg_index" => index_row,
         "pg_indexes" => indexes_row,
+        "pg_stat_all_indexes" | "pg_stat_user_indexes" | "pg_statio_all_indexes" | "pg_statio_user_indexes" => {
+            counted_index
+        }
         _ => return None,
     };
     let schemas = schemas(catalog);
@@ -52,7 +55,7 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
                 row
             };
             let mut rows = each(catalog, |held| match &held.constraint.kind {
-                ConstraintKind::Check(text) => vec![clause(held.table, &held.constraint.name, format!("({text})"))],
+                ConstraintKind::Check(text) => vec![clause(held.table, &held.constraint.name, format!("(({text}))"))],
                 _ => Vec::new(),
             });
             rows.extend(not_nulls(catalog, |table, name, column| {
@@ -62,6 +65,11 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
         }
         "key_column_usage" => each(catalog, |held| key_columns(database, held)),
         "constraint_column_usage" => each(catalog, |held| used_columns(database, held)),
+        "constraint_table_usage" => each(catalog, |held| {
+            let is_check = matches!(held.constraint.kind, ConstraintKind::Check(_));
+            let first = used_columns(database, held).into_iter().take(usize::from(!is_check));
+            first.map(|row| row.into_iter().filter(|(name, _)| *name != "column_name").collect()).collect()
+        }),
         "referential_constraints" => each(catalog, |held| reference(database, held).into_iter().collect()),
         _ => return None,
     })
@@ -300,6 +308,19 @@ fn index_row(held: &Held, _schema: u32) -> Option<Named> {
         ("indclass", zeros()),
         ("indoption", zeros()),
     ])
+}
+
+/// A row of a statistics view, which has no figures.
+fn counted_index(Held { table, constraint, .. }: &Held, _schema: u32) -> Option<Named> {
+    is_index(constraint).then(|| {
+        vec![
+            ("relid", table.id.0.into()),
+            ("indexrelid", constraint.oid.into()),
+            ("schemaname", table.namespace.as_str().into()),
+            ("relname", table.name.as_str().into()),
+            ("indexrelname", constraint.name.as_str().into()),
+        ]
+    })
 }
 
 fn indexes_row(held: &Held, _schema: u32) -> Option<Named> {

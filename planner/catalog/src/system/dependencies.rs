@@ -10,7 +10,7 @@ use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::walk::visit_relations;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
-use meridian_proto::object::ObjectKind;
+use meridian_proto::object::{ObjectKind, View};
 
 use super::catalogs::default_oid;
 use super::code::{PG_PROC, PG_TRIGGER};
@@ -60,6 +60,7 @@ fn rule(view: u32) -> Named {
         ("ev_type", "1".into()),
         ("ev_enabled", "O".into()),
         ("is_instead", true.into()),
+        ("ev_qual", "<>".into()),
     ]
 }
 
@@ -93,17 +94,23 @@ fn of_views(objects: &StatementObjects) -> Vec<Named> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
-        let Ok(query) = parse_query_text(&view.query) else { continue };
-        let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
-        let _ = visit_relations(&*query, |name| {
-            used.extend(relation_oid(objects, &name.to_string()));
-            ControlFlow::<()>::Continue(())
-        });
+        let used = read_by(objects, view);
         let oid = relation_of(&object);
         rows.push(dependency(PG_REWRITE, oid, oid, "i"));
         rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, oid, relation, "n")));
     }
     rows
+}
+
+/// The relations that a view reads.
+pub(super) fn read_by(objects: &StatementObjects, view: &View) -> BTreeSet<u32> {
+    let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
+    let Ok(query) = parse_query_text(&view.query) else { return used };
+    let _ = visit_relations(&*query, |name| {
+        used.extend(relation_oid(objects, &name.to_string()));
+        ControlFlow::<()>::Continue(())
+    });
+    used
 }
 
 fn of_defaults(objects: &StatementObjects) -> Vec<Named> {

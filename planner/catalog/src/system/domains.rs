@@ -79,6 +79,9 @@ pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {
                 ("convalidated", true.into()),
                 ("conislocal", true.into()),
                 ("conbin", condition(check).into()),
+                ("confupdtype", " ".into()),
+                ("confdeltype", " ".into()),
+                ("confmatchtype", " ".into()),
             ]
         };
         domain.checks.iter().map(row).collect()

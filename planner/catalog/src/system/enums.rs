@@ -16,6 +16,7 @@ use crate::statement_catalog::StatementCatalog;
 
 const PG_TYPE: u32 = 1247;
 const PG_CLASS: u32 = 1259;
+const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
 
 /// Length, passing by value, alignment, storage and collation.
 type Layout = (i16, bool, &'static str, &'static str, u32);
@@ -38,11 +39,13 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 pub(super) fn array_row(catalog: &StatementCatalog, of: &Object, schema: u32, collation: u32) -> Named {
-    let mut row = row(catalog, of, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, "i", "x", collation));
+    let align = if matches!(of.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
+    let mut row = row(catalog, of, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, align, "x", collation));
     row.extend([
         ("oid", (of.oid | ARRAY_OID_BIT).into()),
         ("typname", format!("_{}", of.name).into()),
         ("typelem", of.oid.into()),
+        ("typsubscript", ARRAY_SUBSCRIPT_HANDLER.into()),
     ]);
     row
 }

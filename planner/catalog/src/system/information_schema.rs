@@ -8,6 +8,7 @@ use meridian_proto::constraint::Constraint;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
 use meridian_proto::object::Object;
+use meridian_proto::role::ObjectClass;
 
 use super::domains;
 use super::enums::user_type;
@@ -101,7 +102,7 @@ fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {
     ]
 }
 
-fn named(database: &str, relation: &RelationRow) -> Named {
+pub(super) fn named(database: &str, relation: &RelationRow) -> Named {
     vec![
         ("table_catalog", database.into()),
         ("table_schema", relation.schema.as_str().into()),
@@ -133,7 +134,10 @@ fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
     row
 }
 
-fn granted(mut row: Named, (grantor, grantee, privilege, is_grantable): (String, String, &str, bool)) -> Named {
+pub(super) fn granted(
+    mut row: Named,
+    (grantor, grantee, privilege, is_grantable): (String, String, &str, bool),
+) -> Named {
     row.extend([
         ("grantor", grantor.into()),
         ("grantee", grantee.into()),
@@ -150,12 +154,14 @@ fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<N
         row.push(("with_hierarchy", yes_or_no(is_select).into()));
         row
     };
-    roles::grants(catalog, relation).into_iter().map(row).collect()
+    roles::grants(catalog, relation.oid, ObjectClass::Relation).into_iter().map(row).collect()
 }
 
 fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
-    let grants: Vec<_> =
-        roles::grants(catalog, relation).into_iter().filter(|grant| COLUMN_PRIVILEGES.contains(&grant.2)).collect();
+    let grants: Vec<_> = roles::grants(catalog, relation.oid, ObjectClass::Relation)
+        .into_iter()
+        .filter(|grant| COLUMN_PRIVILEGES.contains(&grant.2))
+        .collect();
     let of_column = |column: &ColumnRow| {
         let mut row = named(&catalog.database, relation);
         row.push(("column_name", column.name.as_str().into()));
@@ -175,6 +181,9 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
         };
         let stored = column.default.clone().filter(|_| matches!(column.generated, Some(GeneratedKind::Stored(_))));
         let mut row = named(database, relation);
+        if identity.is_some() {
+            row.extend(sequences::of_identity(catalog, relation.oid, &column.name));
+        }
         row.extend([
             ("column_name", column.name.as_str().into()),
             ("ordinal_position", column.number.into()),
@@ -198,7 +207,7 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
 }
 
 /// The facts about the type of a column or a domain. A domain over another one, `below`, is described by that.
-fn described(catalog: &StatementCatalog, column: &ColumnRow, below: Option<&Arc<DomainType>>) -> Named {
+pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: Option<&Arc<DomainType>>) -> Named {
     let database = catalog.database.as_str();
     let named = |data_type: String, schema: &str, name: String| -> Named {
         vec![

@@ -258,7 +258,12 @@ impl RelationRow {
 
     fn of_index(table: &Table, index: &Constraint, schema: (u32, &str)) -> Self {
         let columns = index.columns.iter().filter_map(|id| table.schema.column(*id));
-        let columns = columns.map(|column| ColumnRow { default: None, ..ColumnRow::of_column(table, column) });
+        let columns = columns.map(|column| ColumnRow {
+            default: None,
+            not_null: false,
+            generated: None,
+            ..ColumnRow::of_column(table, column)
+        });
         Self::new(index.oid, schema, &index.name, RelationKind::Index, numbered(columns))
     }
 
@@ -268,7 +273,12 @@ impl RelationRow {
             ObjectKind::View(view) if view.materialized.is_none() => {
                 (RelationKind::View, numbered(ColumnRow::of_view(view)))
             }
-            ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
+            ObjectKind::Sequence(_) => {
+                let state = [("last_value", SqlType::Int8), ("log_cnt", SqlType::Int8), ("is_called", SqlType::Bool)];
+                let columns =
+                    state.iter().map(|(name, of)| ColumnRow { not_null: true, ..ColumnRow::of_type(name, of.oid()) });
+                (RelationKind::Sequence, numbered(columns))
+            }
             ObjectKind::Composite(attributes) => {
                 (RelationKind::Composite, numbered(attributes.iter().map(|of| ColumnRow::of_value(of, None))))
             }
@@ -333,26 +343,21 @@ impl ColumnRow {
     }
 
     fn of_view(view: &View) -> impl Iterator<Item = Self> {
-        let column = |(name, sql_type): (&String, &SqlType)| Self {
-            number: 0,
-            name: name.clone(),
-            type_oid: sql_type.oid(),
-            typmod: sql_type.typmod(),
-            domain: None,
-            not_null: false,
-            default: None,
-            generated: None,
-        };
+        let column = |(name, of): (&String, &SqlType)| Self { typmod: of.typmod(), ..Self::of_type(name, of.oid()) };
         view.columns.iter().zip(&view.types).map(column)
     }
 
     fn of_field(field: &Field) -> Self {
         let sql_type = SqlType::of_field(field).unwrap_or(SqlType::Text);
+        Self { typmod: sql_type.typmod(), ..Self::of_type(field.name(), sql_type.oid()) }
+    }
+
+    pub(super) fn of_type(name: &str, type_oid: u32) -> Self {
         Self {
             number: 0,
-            name: field.name().clone(),
-            type_oid: sql_type.oid(),
-            typmod: sql_type.typmod(),
+            name: name.to_owned(),
+            type_oid,
+            typmod: -1,
             domain: None,
             not_null: false,
             default: None,

@@ -172,14 +172,18 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
     })
 }
 
-/// Grants on a relation that concern the current role: grantor, grantee, privilege, and whether it can be granted.
-pub(super) fn grants(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<(String, String, &'static str, bool)> {
-    let access = catalog.view.access(relation.oid);
+/// Grants on an object that concern the current role: grantor, grantee, privilege, and whether it can be granted.
+pub(super) fn grants(
+    catalog: &StatementCatalog,
+    oid: u32,
+    class: ObjectClass,
+) -> Vec<(String, String, &'static str, bool)> {
+    let access = catalog.view.access(oid);
     let name = |role: RoleId| {
         if role == EVERYBODY { "PUBLIC".to_owned() } else { role_name(&catalog.view, role).unwrap_or_default() }
     };
     let owner = name(access.owner);
-    let all = ObjectClass::Relation.all();
+    let all = class.all();
     let own = (access.owner, all, all);
     let others = access.grants.iter().map(|grant| (grant.grantee, grant.privileges, grant.grantable));
     let concerns =

@@ -14,8 +14,19 @@ use super::roles;
 use super::values::{Named, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
-/// OID of bigint, which all sequences count in.
-const BIGINT: u32 = 20;
+/// The OID, the name and the bits of a sequence's type. The catalog keeps only the limits that the type has set.
+fn type_of(sequence: &Sequence) -> (u32, &'static str, i32) {
+    let is_of = |min: i64, max: i64| {
+        (sequence.max == max && sequence.min >= min) || (sequence.min == min && sequence.max <= max)
+    };
+    if is_of(i16::MIN.into(), i16::MAX.into()) {
+        (21, "smallint", 16)
+    } else if is_of(i32::MIN.into(), i32::MAX.into()) {
+        (23, "integer", 32)
+    } else {
+        (20, "bigint", 64)
+    }
+}
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
     let make: fn(&StatementCatalog, &Object, &Sequence) -> Named = match relation {
@@ -37,7 +48,7 @@ fn each(catalog: &StatementCatalog, row: impl Fn(&Object, &Sequence) -> Named) -
 fn sequence_row(_catalog: &StatementCatalog, object: &Object, sequence: &Sequence) -> Named {
     vec![
         ("seqrelid", object.oid.into()),
-        ("seqtypid", BIGINT.into()),
+        ("seqtypid", type_of(sequence).0.into()),
         ("seqstart", sequence.start.into()),
         ("seqincrement", sequence.increment.into()),
         ("seqmax", sequence.max.into()),
@@ -53,7 +64,7 @@ fn sequences_row(catalog: &StatementCatalog, object: &Object, sequence: &Sequenc
         ("schemaname", object.namespace.as_str().into()),
         ("sequencename", object.name.as_str().into()),
         ("sequenceowner", roles::owner_name(catalog, object.oid).into()),
-        ("data_type", BIGINT.into()),
+        ("data_type", type_of(sequence).0.into()),
         ("start_value", sequence.start.into()),
         ("min_value", sequence.min.into()),
         ("max_value", sequence.max.into()),
@@ -73,8 +84,8 @@ pub(super) fn information(catalog: &StatementCatalog) -> Vec<Named> {
             ("sequence_catalog", database.into()),
             ("sequence_schema", object.namespace.as_str().into()),
             ("sequence_name", object.name.as_str().into()),
-            ("data_type", "bigint".into()),
-            ("numeric_precision", 64.into()),
+            ("data_type", type_of(sequence).1.into()),
+            ("numeric_precision", type_of(sequence).2.into()),
             ("numeric_precision_radix", 2.into()),
             ("numeric_scale", 0.into()),
             ("start_value", sequence.start.to_string().into()),
@@ -92,6 +103,28 @@ pub(super) fn information(catalog: &StatementCatalog) -> Vec<Named> {
             _ => None,
         })
         .collect()
+}
+
+/// The columns of `information_schema.columns` about the sequence of an identity column.
+pub(super) fn of_identity(catalog: &StatementCatalog, table: u32, column: &str) -> Named {
+    let id = catalog
+        .tables()
+        .iter()
+        .find(|of| of.id.0 == table)
+        .and_then(|of| Some((of.id, of.schema.columns[of.schema.position(column)?].id)));
+    let rows = each(catalog, |_, sequence| {
+        if id.is_none() || sequence.owner != id {
+            return Vec::new();
+        }
+        vec![
+            ("identity_start", sequence.start.to_string().into()),
+            ("identity_increment", sequence.increment.to_string().into()),
+            ("identity_maximum", sequence.max.to_string().into()),
+            ("identity_minimum", sequence.min.to_string().into()),
+            ("identity_cycle", yes_or_no(sequence.cycles).into()),
+        ]
+    });
+    rows.concat()
 }
 
 /// A sequence that goes with a column.

@@ -16,6 +16,7 @@ pub(super) enum Value {
     Number(i64),
     Real(f64),
     Text(String),
+    Bytes(Vec<u8>),
     Texts(Vec<String>),
     Numbers(Vec<i64>),
     /// Microseconds since 1970.
@@ -77,6 +78,7 @@ impl Value {
             (Self::Number(number), _) => ScalarValue::Int64(Some(*number)).cast_to(data_type),
             (Self::Real(number), _) => ScalarValue::Float64(Some(*number)).cast_to(data_type),
             (Self::Text(text), _) => Ok(ScalarValue::Utf8(Some(text.clone()))),
+            (Self::Bytes(bytes), _) => ScalarValue::Binary(Some(bytes.clone())).cast_to(data_type),
             (Self::Texts(texts), _) => {
                 Ok(list(texts.iter().map(|text| ScalarValue::Utf8(Some(text.clone()))), &DataType::Utf8))
             }

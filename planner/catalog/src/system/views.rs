@@ -24,6 +24,11 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "pg_stat_user_tables" | "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
+        "pg_stat_xact_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
+        "pg_stat_xact_user_tables" => of_statement(catalog).iter().filter(|of| is_table(of)).map(counted).collect(),
+        "pg_statio_all_sequences" | "pg_statio_user_sequences" => {
+            of_statement(catalog).iter().filter(|of| of.kind == RelationKind::Sequence).map(counted).collect()
+        }
         "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
         "pg_prepared_statements" | "pg_cursors" => {
             catalog.activity.kept_by(&catalog.settings).iter().filter_map(|kept| kept_row(kept, view)).collect()
@@ -75,7 +80,8 @@ fn described(relation: &RelationRow, kind: &str) -> Named {
         (owner, relation.owner_name.as_str().into()),
     ];
     if kind == "table" {
-        row.push(("hasindexes", relation.has_indexes.into()));
+        row.extend([("hasindexes", relation.has_indexes.into()), ("hastriggers", relation.has_triggers.into())]);
+        row.extend([("hasrules", false.into()), ("rowsecurity", false.into())]);
     }
     row
 }

@@ -11,6 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::PUBLIC_SCHEMA_OID;
+use meridian_proto::sqlstate::INVALID_CATALOG_NAME;
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::find_index;
@@ -26,7 +27,14 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("COMMENT")?;
-        let (object, column) = commented(on, &self.catalog_now(cancel).await?)?;
+        let (object, column) = match commented(on, &self.catalog_now(cancel).await?) {
+            // A dump may be restored into a database of another name.
+            Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => {
+                self.notice("WARNING", INVALID_CATALOG_NAME, missing.message);
+                return Ok(done("COMMENT"));
+            }
+            found => found?,
+        };
         self.keep(Command::SetComment(Comment { object, column, text: text.to_owned() }))?;
         Ok(done("COMMENT"))
     }

@@ -39,6 +39,8 @@ impl Session {
         let present = columns.iter().map(|column| format!("a.{column} IS NOT NULL")).collect::<Vec<_>>().join(" AND ");
         let error = match &constraint.kind {
             ConstraintKind::Index(_) => None,
+            // A materialized view WITH NO DATA has no rows, and cannot be read.
+            ConstraintKind::Key(_) if !self.catalog_now(cancel).await?.is_populated(table.id) => None,
             ConstraintKind::Key(key) => {
                 let parts = if key.parts.is_empty() { &columns } else { &key.parts };
                 let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));

@@ -1,8 +1,11 @@
 //! The simple query protocol. A text may have several statements, each of which is answered completely before the next
 //! one starts.
 
+use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
 use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::databases::DatabaseAction;
+use meridian_proto::sqlstate::ACTIVE_SQL_TRANSACTION;
 use tokio_util::sync::CancellationToken;
 
 use super::cancel::Running;
@@ -27,6 +30,7 @@ impl Connection<'_> {
                 // Repeated for each statement, since a COMMIT among them ends the implicit transaction.
                 self.session.begin_implicit().await;
                 self.implicit = true;
+                check_may_be_among_others(&statement)?;
             }
             self.query_statement(statement, index + 1 == count).await?;
         }
@@ -84,5 +88,15 @@ impl Connection<'_> {
             self.session.end_implicit(true).await?;
         }
         Ok(())
+    }
+}
+
+/// Refuses the statements that cannot be undone if a later one of the same text fails.
+fn check_may_be_among_others(statement: &Statement) -> Result<(), SqlError> {
+    match statement {
+        Statement::Database(of) if matches!(of.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) => {
+            Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{} cannot run inside a transaction block", of.tag())))
+        }
+        _ => Ok(()),
     }
 }

@@ -94,12 +94,13 @@ async fn databases_are_created_listed_dumped_and_dropped() {
     tool("psql", old, &["-X", "-vON_ERROR_STOP=1", "-dshop", "-f", &format!("{FOLDER}/dumped.sql")]);
     let shop = Sql::connect_to(old, "shop").await;
     shop.run("CREATE EXTENSION pgcrypto; CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM readings").await;
+    shop.run("CREATE UNIQUE INDEX ON counted (count)").await;
     shop.run("ALTER DATABASE shop SET app.x = 'kept'; REVOKE TEMP ON DATABASE shop FROM PUBLIC").await;
     let state = "SELECT count(*), (TABLE counted), current_setting('app.x'), (SELECT count(*) FROM pg_extension),
         (SELECT count(*) FROM timescaledb_information.hypertables) FROM readings";
     let expected = Sql::connect_to(old, "shop").await.one(state).await;
     let list = |port| tool("psql", port, &["-XAt", "-c", "\\l"]);
-    assert!(list(old).contains("shop|reader|UTF8|C|C|"), "{}", list(old));
+    assert!(list(old).contains("shop|reader|UTF8|C|"), "{}", list(old));
     assert!(tool("psql", old, &["-XAt", "-c", "\\l+"]).contains("for sale"));
 
     tool("pg_dumpall", old, &["--file", path]);

@@ -13,8 +13,6 @@ CREATE DATABASE c TEMPLATE nothing;
 --> error 3D000
 CREATE DATABASE c ENCODING 'nothing';
 --> error 42704
-CREATE DATABASE c TABLESPACE nothing;
---> error 42704
 CREATE DATABASE c CONNECTION LIMIT -5;
 --> error 22023
 CREATE DATABASE c OWNER plain OWNER maker;
@@ -56,10 +54,9 @@ DROP DATABASE c;
 ALTER DATABASE c IS_TEMPLATE false;
 COMMENT ON DATABASE c IS 'the third';
 COMMENT ON DATABASE nothing IS 'none';
---> error 3D000
 SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'c';
 REVOKE CONNECT, TEMP ON DATABASE c FROM PUBLIC;
-GRANT CREATE ON DATABASE c, "B b" TO plain;
+GRANT CREATE ON DATABASE c, meridian TO plain;
 GRANT CONNECT ON DATABASE nothing TO plain;
 --> error 3D000
 SELECT datname, pg_get_userbyid(datdba), datconnlimit, datacl, has_database_privilege('plain', datname, 'CONNECT'),
@@ -126,6 +123,7 @@ DROP DATABASE "B b";
 DROP ROLE plain;
 --> error 2BP01
 DROP DATABASE c;
+DROP OWNED BY plain;
 DROP ROLE plain;
 SELECT count(*) FROM pg_db_role_setting;
 

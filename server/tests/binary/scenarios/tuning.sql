@@ -36,7 +36,6 @@ CREATE STATISTICS both_columns ON id, note FROM parent;
 DROP STATISTICS both_columns;
 CHECKPOINT;
 SET jit_above_cost = 1000;
-SET deadlock_timeout = '2s';
 SHOW deadlock_timeout;
 --! SELECT name FROM pg_settings WHERE name IN ('jit', 'TimeZone') AND extra_desc LIKE '%no effect%';
 --> jit

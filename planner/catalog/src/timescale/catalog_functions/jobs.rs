@@ -296,7 +296,7 @@ pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue
     read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))
 }
 
-/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. No job of the database starts while the setting exists.
+/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. The database starts no job while the setting exists.
 pub(super) async fn set_restoring(is_on: bool, call: Call) -> Answer {
     call.check_superuser()?;
     call.environment.check_may_write(call.name)?;
