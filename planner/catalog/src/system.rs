@@ -17,6 +17,8 @@ mod comments;
 mod constraints;
 mod roles;
 mod sequences;
+mod databases;
+mod extensions;
 mod catalogs;
 mod views;
 mod information_schema;
@@ -30,6 +32,7 @@ mod signals;
 mod objects;
 
 mod dependencies;
+mod standard_usage;
 
 mod call;
 mod privileges;
@@ -45,6 +48,7 @@ use datafusion::common::Result;
 pub use self::constants::EXTENSION;
 pub(crate) use self::definitions::PG_CATALOG;
 use self::definitions::{Definition, INFORMATION_SCHEMA};
+pub use self::extensions::is_optional_extension;
 pub(crate) use self::functions::find as find_function;
 pub(crate) use self::objects::StatementObjects;
 pub(crate) use self::sequence_state::sequence_table;
@@ -81,7 +85,7 @@ pub(crate) fn system_table(
 
 fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
     let rows = if definition.schema == INFORMATION_SCHEMA {
-        information_schema::rows(catalog, definition.name)
+        information_schema::rows(catalog, definition.name).or_else(|| standard_usage::rows(catalog, definition.name))
     } else {
         catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
     };

@@ -10,7 +10,7 @@ use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::walk::visit_relations;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
-use meridian_proto::object::ObjectKind;
+use meridian_proto::object::{ObjectKind, View};
 
 use super::catalogs::default_oid;
 use super::code::{PG_PROC, PG_TRIGGER};
@@ -18,7 +18,7 @@ use super::constants::PG_CLASS;
 use super::objects::StatementObjects;
 use super::policy_rules;
 use super::policy_rules::Rule;
-use super::relations::of_statement;
+use super::relations::{of_statement, relation_of};
 use super::values::Named;
 use crate::routines::lookup::definition_of;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -31,7 +31,10 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
-            views.map(|view| rule(view.oid)).chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
+            views
+                .map(|view| rule(relation_of(&view)))
+                .chain(policy_rules::all(catalog).iter().map(policy_rule))
+                .collect()
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());
@@ -57,6 +60,7 @@ fn rule(view: u32) -> Named {
         ("ev_type", "1".into()),
         ("ev_enabled", "O".into()),
         ("is_instead", true.into()),
+        ("ev_qual", "<>".into()),
     ]
 }
 
@@ -90,16 +94,23 @@ fn of_views(objects: &StatementObjects) -> Vec<Named> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
-        let Ok(query) = parse_query_text(&view.query) else { continue };
-        let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
-        let _ = visit_relations(&*query, |name| {
-            used.extend(relation_oid(objects, &name.to_string()));
-            ControlFlow::<()>::Continue(())
-        });
-        rows.push(dependency(PG_REWRITE, object.oid, object.oid, "i"));
-        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, object.oid, relation, "n")));
+        let used = read_by(objects, view);
+        let oid = relation_of(&object);
+        rows.push(dependency(PG_REWRITE, oid, oid, "i"));
+        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, oid, relation, "n")));
     }
     rows
+}
+
+/// The relations that a view reads.
+pub(super) fn read_by(objects: &StatementObjects, view: &View) -> BTreeSet<u32> {
+    let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
+    let Ok(query) = parse_query_text(&view.query) else { return used };
+    let _ = visit_relations(&*query, |name| {
+        used.extend(relation_oid(objects, &name.to_string()));
+        ControlFlow::<()>::Continue(())
+    });
+    used
 }
 
 fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
@@ -122,7 +133,7 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     for object in objects.catalog.objects() {
         if let ObjectKind::View(view) = &object.kind {
             for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
-                rows.push(between((PG_REWRITE, object.oid), (PG_PROC, called.oid), "n"));
+                rows.push(between((PG_REWRITE, relation_of(&object)), (PG_PROC, called.oid), "n"));
             }
         }
         let Ok(routine) = definition_of(&object) else { continue };

@@ -43,7 +43,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
 fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<Named> {
     let (schemas, owner) = (schemas(catalog), &role.name);
     let mut lists = BTreeMap::new();
-    for default in &role.defaults {
+    for default in role.defaults.iter().filter(|default| default.database == catalog.view.current_database()) {
         let find = |name| schemas.iter().find(|(_, known)| known == name).map(|(oid, _)| *oid);
         let Some(schema) = default.namespace.as_ref().map_or(Some(0), find) else { continue };
         let kind = match default.class {
@@ -172,14 +172,18 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
     })
 }
 
-/// Grants on a relation that concern the current role: grantor, grantee, privilege, and whether it can be granted.
-pub(super) fn grants(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<(String, String, &'static str, bool)> {
-    let access = catalog.view.access(relation.oid);
+/// Grants on an object that concern the current role: grantor, grantee, privilege, and whether it can be granted.
+pub(super) fn grants(
+    catalog: &StatementCatalog,
+    oid: u32,
+    class: ObjectClass,
+) -> Vec<(String, String, &'static str, bool)> {
+    let access = catalog.view.access(oid);
     let name = |role: RoleId| {
         if role == EVERYBODY { "PUBLIC".to_owned() } else { role_name(&catalog.view, role).unwrap_or_default() }
     };
     let owner = name(access.owner);
-    let all = ObjectClass::Relation.all();
+    let all = class.all();
     let own = (access.owner, all, all);
     let others = access.grants.iter().map(|grant| (grant.grantee, grant.privileges, grant.grantable));
     let concerns =

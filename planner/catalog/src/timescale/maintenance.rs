@@ -24,11 +24,12 @@ use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::constraint::Constraint;
+use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
     READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
-use meridian_proto::{ChunkId, SqlType};
+use meridian_proto::{ChunkId, DatabaseId, SqlType};
 
 use crate::relation::{Relation, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
@@ -43,6 +44,7 @@ enum Kind {
     /// `pg_table_size` or a similar function, by name.
     RelationSize(&'static str, Counted),
     ApproximateRowCount,
+    DatabaseSize,
 }
 
 /// The bytes of a relation that a function counts.
@@ -66,6 +68,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
         "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => Kind::HypertableSize,
+        "pg_database_size" => Kind::DatabaseSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
         "pg_relation_size" => Kind::RelationSize("pg_relation_size", Counted::Own),
         "pg_table_size" => Kind::RelationSize("pg_table_size", Counted::Own),
@@ -90,6 +93,7 @@ impl Kind {
             Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
+            Self::DatabaseSize => "pg_database_size",
             Self::RelationSize(name, _) => name,
             Self::ApproximateRowCount => "approximate_row_count",
         }
@@ -249,6 +253,7 @@ impl Call {
         match self.kind {
             Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
             Kind::HypertableSize => self.hypertable_size(&relation).await,
+            Kind::DatabaseSize => self.database_size(&relation).await,
             Kind::RelationSize(_, counted) => self.relation_size(&relation, counted).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
         }
@@ -370,6 +375,26 @@ impl Call {
             Counted::Both => sizes.bytes,
         };
         Ok(Answer::Count(sizes.values().map(bytes).sum()))
+    }
+
+    /// The size of the chunks of a database, which is given by name or by OID. NULL for an unknown OID.
+    async fn database_size(&self, name: &str) -> Result<Answer, SqlError> {
+        let view = &self.catalog.view;
+        let database = match (view.database_by_name(name), name.parse()) {
+            (Ok(database), _) => database,
+            (Err(unknown), Err(_)) => return Err(unknown.into()),
+            (Err(_), Ok(oid)) => match view.database(DatabaseId(oid)) {
+                Some(database) => database,
+                None => return Ok(Answer::Null),
+            },
+        };
+        self.catalog.check_database_of(database.id, &database.name, Privileges::CONNECT)?;
+        let chunks: Vec<_> = view.of_database(database.id).chunks().map(|chunk| chunk.id).collect();
+        if chunks.is_empty() {
+            return Ok(Answer::Count(0));
+        }
+        let sizes = self.catalog.maintenance.cluster()?.of_database(database.id).sizes_of(&chunks).await?;
+        Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
     }
 
     async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {

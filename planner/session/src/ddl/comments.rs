@@ -11,6 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::PUBLIC_SCHEMA_OID;
+use meridian_proto::sqlstate::INVALID_CATALOG_NAME;
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::find_index;
@@ -26,7 +27,14 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("COMMENT")?;
-        let (object, column) = commented(on, &self.catalog_now(cancel).await?)?;
+        let (object, column) = match commented(on, &self.catalog_now(cancel).await?) {
+            // A dump may be restored into a database of another name.
+            Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => {
+                self.notice("WARNING", INVALID_CATALOG_NAME, missing.message);
+                return Ok(done("COMMENT"));
+            }
+            found => found?,
+        };
         self.keep(Command::SetComment(Comment { object, column, text: text.to_owned() }))?;
         Ok(done("COMMENT"))
     }
@@ -37,6 +45,16 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
     let owned = |table: Arc<Table>| catalog.check_table_owner(&table).map(|()| table);
     let oid = match on {
         Commented::Table(name) => owned(catalog.target(name)?)?.id.0,
+        Commented::Materialized(name) => {
+            match catalog.resolve(name).filter(|table| catalog.query_of(table.id).is_some()) {
+                Some(table) => owned(table)?.id.0,
+                None => return commented(&Commented::Object(Dropped::View, name.clone()), catalog),
+            }
+        }
+        Commented::Database(name) => {
+            let oid = catalog.view.database_by_name(name)?.id.0;
+            catalog.check_owner(oid, "database", name).map(|()| oid)?
+        }
         Commented::Column(name, column) => {
             if let Some(Object { oid, kind: ObjectKind::Composite(attributes), .. }) = catalog.object(name).as_deref() {
                 catalog.check_owner(*oid, "type", &name.name)?;
@@ -49,7 +67,7 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
                     view.columns.iter().position(|of| of == column).ok_or_else(|| no_column(column, &name.name))?;
                 return Ok((*oid, ColumnId(position as u16 + 1)));
             }
-            let table = owned(catalog.target(name)?)?;
+            let table = owned(catalog.resolve(name).map_or_else(|| catalog.target(name), Ok)?)?;
             return Ok((table.id.0, named_column(&table, column)?.id));
         }
         Commented::Constraint(table, name) => {
