@@ -1,6 +1,7 @@
 //! Plan parameters of a query: values that may differ in the next statement without changing the plan. These are
-//! constants and parameters that a condition compares with a column, and the start times of the statement and
-//! transaction. They become placeholders that have a type but no value, so that no optimizer rule depends on the value.
+//! constants and parameters that a condition compares with a column or that an UPDATE assigns, and the start times of
+//! the statement and transaction. They become placeholders that have a type but no value, so that no optimizer rule
+//! depends on the value.
 //!
 //! Any other constant is part of the plan: the width of a bucket, a LIMIT, an argument.
 
@@ -24,6 +25,7 @@ use meridian_planner_base::typed_values::without_type;
 use meridian_planner_binder::binder::Parameter;
 use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::WalkMut;
@@ -187,7 +189,7 @@ impl<'a> GenericPlanBuilder<'a> {
             return None;
         }
         let Lift { lifted, uses, .. } = lift;
-        // A client's parameter is generic only if all its uses are comparisons with columns. A NULL is part of the
+        // A client's parameter is generic only if all its uses are such operands. A NULL is part of the
         // plan, since comparisons with NULL are never true.
         let is_generic = |index: &usize| {
             let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
@@ -344,6 +346,13 @@ impl VisitorMut for Lift<'_> {
         for condition in conditions {
             self.condition(condition)?;
         }
+        for item in &mut select.projection {
+            if let ast::SelectItem::ExprWithAlias { expr, alias } = item
+                && is_added(&alias.value)
+            {
+                self.assigned(expr)?;
+            }
+        }
         ControlFlow::Continue(())
     }
 }
@@ -396,6 +405,18 @@ impl Lift<'_> {
                 list.iter_mut().filter(|item| alike || !is_text(item)).try_for_each(|item| self.operand(item))
             }
             _ => ControlFlow::Continue(()),
+        }
+    }
+
+    /// Lifts the new value of a column, or the amount by which it changes.
+    fn assigned(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        match expr {
+            ast::Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right }
+                if is_column(left) =>
+            {
+                self.operand(right)
+            }
+            _ => self.operand(expr),
         }
     }
 

@@ -28,7 +28,7 @@ use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-pub(crate) use self::template::{Asked, Shape, Tables, Template, has_join};
+pub(crate) use self::template::{Asked, OfChange, Shape, Tables, Template, has_join};
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;
@@ -214,9 +214,9 @@ impl PlanCache {
     }
 
     /// Notes that a plan could not be created or bound, although the statement itself could be planned.
-    pub(crate) fn note_failure(&self, asked: &Asked) {
+    pub(crate) fn note_failure(&self, fingerprint: &Fingerprint) {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(asked.fingerprint.shape(), now, |known| {
+        self.write().change(fingerprint.shape(), now, |known| {
             known.failures = known.failures.saturating_add(1);
             if known.failures >= FAILURES_MAX {
                 *known = Known { failures: known.failures, ..Known::default() };
@@ -305,6 +305,10 @@ impl Seen {
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
+    // The text of a change's query does not tell which columns get its values.
+    let assigned = asked.change.map(|change| change.assignment.columns);
+    key.extend(assigned.map_or(u64::MAX, |columns| columns.len() as u64).to_le_bytes());
+    key.extend(assigned.into_iter().flatten().flat_map(|column| column.id.0.to_le_bytes()));
     for (index, parameter) in asked.parameters.iter().enumerate() {
         if !shape.is_generic_parameter(index) {
             push_value(&mut key, parameter)?;

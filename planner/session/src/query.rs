@@ -285,8 +285,14 @@ impl Session {
             return self.plan_by(&catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
-        let asked =
-            Asked { fingerprint, parameters, environment: &environment, catalog: &catalog, base: &gateway.base };
+        let asked = Asked {
+            fingerprint,
+            parameters,
+            environment: &environment,
+            catalog: &catalog,
+            base: &gateway.base,
+            change: None,
+        };
         let has_failed = match self.plan_kept(&asked, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,
@@ -299,7 +305,7 @@ impl Session {
         let tree = query.tree()?;
         let planned = self.plan_by(&catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
         if has_failed {
-            gateway.plans.note_failure(&asked);
+            gateway.plans.note_failure(fingerprint);
         }
         Ok(planned)
     }
@@ -310,7 +316,11 @@ impl Session {
 
     /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
     /// planned without the cache.
-    async fn plan_kept(&self, asked: &Asked<'_>, cancel: &CancellationToken) -> Result<Option<PlannedQuery>, SqlError> {
+    pub(crate) async fn plan_kept(
+        &self,
+        asked: &Asked<'_>,
+        cancel: &CancellationToken,
+    ) -> Result<Option<PlannedQuery>, SqlError> {
         let (template, new) = match self.gateway.plans.find(asked) {
             Lookup::New => return Ok(None),
             Lookup::Kept(template) => (template, None),

@@ -342,3 +342,61 @@ async fn prepared_statements_use_kept_plans() {
     assert_eq!(sqlstate_of(&error), "0A000");
     assert!(sql.client.query("SELECT * FROM t WHERE k = $1", &[&"a"]).await.unwrap().is_empty());
 }
+
+/// Changes with a constant that changes, and what it changes to.
+const CHANGES: &[(&str, &[&str])] = &[
+    ("UPDATE c SET n = n + {} WHERE id = 1", &["1", "2", "3", "-4", "-5", "-6", "2147483647", "1.5", "'7'"]),
+    ("UPDATE c SET n = {}, at = NULL WHERE id = 2", &["1", "2", "3", "'4'", "'5'", "'x'", "2.5", "3.5", "NULL"]),
+    (
+        "UPDATE c SET v = {} WHERE id = 1",
+        &["'a'", "'b'", "'c'", "'abc  '", "'long'", "'''a'", "''''''", "'\\''b'", "7"],
+    ),
+    ("UPDATE c SET t = {} WHERE id = 1", &["'a'", "'b'", "'long'", "''''''", "'\\'"]),
+    ("UPDATE c SET at = {} WHERE id = 1", &["'2024-01-01'", "'2024-01-02'", "'2024-01-03 00:00:00.6'", "'bad'"]),
+    (
+        "UPDATE c SET q = {0}, x = {0}, r = {0} WHERE id = 2",
+        &["0.10", "0.20", "0.30", "0.125", "0.135", "0.145", "999"],
+    ),
+    ("UPDATE c SET p = {} WHERE id < 3", &["1", "2", "3", "-1", "0", "'4'", "'5'", "'0'"]),
+    ("UPDATE c SET id = {} WHERE id > 3", &["6", "7", "8", "1"]),
+    ("UPDATE m SET n = n - 1 WHERE device = {} AND n > 21", &["'d1'", "'d2'", "'d3'", "'no'"]),
+    ("DELETE FROM m WHERE time < {} AND n = 3", &["'2020-01-01'", "'2024-01-02'", "'2024-01-03'", "'2024-01-04'"]),
+    ("DELETE FROM c WHERE id = {}", &["0", "1", "2"]),
+];
+
+#[tokio::test]
+async fn changes_with_kept_plans_do_what_they_do_without() {
+    let nodes = [Node::start(), Node::start()];
+    let (kept, plain) = (nodes[0].connect().await, nodes[1].connect().await);
+    plain.run("SET meridian.enable_plan_cache = off").await;
+    for sql in [&kept, &plain] {
+        fill(sql).await;
+        sql.run(
+            "CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+             CREATE TABLE c (id int PRIMARY KEY, n int, v varchar(3), t text, at timestamp(0), q numeric(4, 2),
+                             x numeric, r real, p positive);
+             INSERT INTO c (id, n) VALUES (1, 100), (2, 0), (5, 0)",
+        )
+        .await;
+    }
+    for (pattern, constants) in CHANGES {
+        for constant in *constants {
+            let change = pattern.replace("{0}", constant).replace("{}", constant);
+            let outcome = async |sql: &Sql| {
+                let changed = sql.try_rows(&format!("{change} RETURNING *")).await.map_err(|error| sqlstate_of(&error));
+                let changed = changed.map(BTreeSet::from_iter);
+                (changed, sql.rows("SELECT *, (SELECT sum(n) FROM m) FROM c ORDER BY id").await)
+            };
+            assert_eq!(outcome(&kept).await, outcome(&plain).await, "{change}");
+        }
+    }
+    for change in
+        ["UPDATE c SET n = n + 9 WHERE id = 9", "UPDATE c SET v = 'z' WHERE id = 9", "DELETE FROM c WHERE id = 9"]
+    {
+        assert_eq!([plan_of(&kept, change).await, plan_of(&plain, change).await], ["hit", "miss"], "{change}");
+    }
+    kept.run("ALTER TABLE c ALTER v TYPE varchar(1); INSERT INTO c (id) VALUES (9)").await;
+    assert_eq!(kept.fail("UPDATE c SET v = 'zz' WHERE id = 9").await.0, "22001");
+    kept.run("CREATE ROLE reader; GRANT SELECT ON c TO reader; SET ROLE reader").await;
+    assert_eq!(kept.fail("DELETE FROM c WHERE id = 9").await.0, "42501");
+}

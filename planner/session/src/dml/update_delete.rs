@@ -4,6 +4,7 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod explain;
+mod kept;
 mod pushed;
 
 use std::collections::HashSet;
@@ -44,6 +45,7 @@ use meridian_proto::{ColumnId, SqlType};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::kept::Kept;
 use self::pushed::Way;
 use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
 use super::returning::Written;
@@ -93,6 +95,8 @@ struct SearchPlan {
     returning: Option<Returning>,
     /// Whether the query may return only some of several equal rows.
     spares_twins: bool,
+    /// Whether the query came from the plan cache.
+    was_kept: bool,
 }
 
 /// The running query of an UPDATE or DELETE.
@@ -246,18 +250,27 @@ impl Session {
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
         let (query, returning, carried) = queries(change, &table, &planning, is_numbered)?;
-        let plan = valued(&planning, &query, &table, carried.end, &computed)?;
-        let written = written_schema(&table, &plan, carried.clone());
+        let kept = Box::pin(self.kept_search(asked, &query, &computed)).await?;
+        let (query, written, spares_twins, was_kept) = if let Kept::Plan(planned) = kept {
+            (planned.plan, table.schema.arrow(), false, planned.was_kept)
+        } else {
+            let plan = valued(&planning, &query, &table, carried.end, &computed)?;
+            let written = written_schema(&table, &plan, carried.clone());
+            let plan = planning.optimize(plan)?;
+            let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
+            let query = self.cut_plan(&plan, cancel).await?;
+            if let Kept::Failed(fingerprint) = kept {
+                self.gateway.plans.note_failure(&fingerprint);
+            }
+            (query, written, spares_twins, false)
+        };
         let is_reset = |position: &usize| {
             values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
         };
         let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
         let maker = change.values.as_ref().map(|_| RowMaker::new(Arc::clone(&table), given, &planning)).transpose()?;
         let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
-        let plan = planning.optimize(plan)?;
-        let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
-        let query = self.cut_plan(&plan, cancel).await?;
-        Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins })
+        Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins, was_kept })
     }
 
     async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
@@ -371,11 +384,14 @@ impl Search {
 
 /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
 fn shown_plan(found: &mut SearchPlan, way: &Way, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
+    let was_kept = found.was_kept;
     Ok(match way {
-        Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
+        Ok(pushed) => {
+            ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None, was_kept }
+        }
         Err(detour) => {
             found.query = stoppable(Arc::clone(&found.query), cancel)?;
-            ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
+            ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour), was_kept }
         }
     })
 }

@@ -19,7 +19,7 @@ use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
@@ -46,6 +46,15 @@ pub(crate) struct Asked<'a> {
     pub environment: &'a Arc<Environment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
+    /// `None` for a query of a client.
+    pub change: Option<OfChange<'a>>,
+}
+
+/// The query of an UPDATE or DELETE, which was printed for its fingerprint.
+#[derive(Clone, Copy)]
+pub(crate) struct OfChange<'a> {
+    pub tree: &'a ast::Query,
+    pub assignment: Assignment<'a>,
 }
 
 /// The constants and parameters of a text that become plan parameters.
@@ -101,6 +110,9 @@ impl Template {
     pub(crate) fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
         let tree = parse_query_text(asked.fingerprint.text())?;
+        if asked.change.is_some_and(|change| *change.tree != *tree) {
+            return Err(not_kept("a text that reads differently"));
+        }
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
@@ -234,12 +246,17 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     check_clock_words(asked, &shape)?;
     let catalog = GenericCatalog::new(asked.catalog);
     let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
-    let (planned, generic_plan) = (planning.query(&tree), generic.finish());
+    let assignment = asked.change.map_or_else(Assignment::default, |change| change.assignment);
+    let (planned, generic_plan) = (planning.assigned(&tree, assignment), generic.finish());
     if !generic_plan.unfit.is_empty() {
         return Ok(Attempt::Unfit(generic_plan.unfit));
     }
     let planned = planned?;
     check_times(&planned.plan)?;
+    // Such a change must spare the rows that equal those which it has picked.
+    if asked.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
+        return Err(not_kept("a volatile function"));
+    }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);

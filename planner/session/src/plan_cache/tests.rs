@@ -28,7 +28,14 @@ enum Way {
 }
 
 fn asked<'a>(bench: &'a Bench, fingerprint: &'a Fingerprint, parameters: &'a [ScalarValue]) -> Asked<'a> {
-    Asked { fingerprint, parameters, environment: &bench.environment, catalog: &bench.catalog, base: &bench.base }
+    Asked {
+        fingerprint,
+        parameters,
+        environment: &bench.environment,
+        catalog: &bench.catalog,
+        base: &bench.base,
+        change: None,
+    }
 }
 
 /// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
@@ -156,7 +163,7 @@ fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
         assert_eq!(kept, expected, "{way:?}: {sql}");
     } else if way == Way::Failed && expected.is_ok() {
         let fingerprint = Fingerprint::of(sql).unwrap();
-        plans.note_failure(&asked(bench, &fingerprint, &[]));
+        plans.note_failure(&fingerprint);
     }
     way
 }
@@ -455,7 +462,7 @@ fn what_is_kept_is_bounded() {
             let (shape, template) = Template::make(&asked).unwrap();
             plans.keep(&asked, shape, &Arc::new(template));
         } else {
-            plans.note_failure(&asked);
+            plans.note_failure(asked.fingerprint);
         }
     }
     assert_eq!(plans.read().shapes.len(), SHAPES_MAX);

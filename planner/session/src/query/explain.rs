@@ -67,6 +67,8 @@ pub(crate) struct ChangePlan {
     pub sides: Vec<Plan>,
     /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
     pub detour: Option<&'static str>,
+    /// Whether the plan came from the plan cache.
+    pub was_kept: bool,
 }
 
 /// The queries that a statement under EXPLAIN ANALYZE has started, in their order.
@@ -181,14 +183,18 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Explained, SqlError> {
         let started = Instant::now();
+        let mut was_kept = false;
         let (write, ran) = match statement {
             Statement::Change(change) if options.analyze => {
                 let mut ran = self.run_change(change, parameters, cancel).await?;
                 ran.plan.rows = self.watched_plans().pop().unwrap_or(ran.plan.rows);
+                was_kept = ran.plan.was_kept;
                 (Write::of_change(change, ran.plan), Some((ran.row_count, Some(ran.planning))))
             }
             Statement::Change(change) => {
-                (Write::of_change(change, self.plan_of_change(change, parameters, cancel).await?), None)
+                let plan = self.plan_of_change(change, parameters, cancel).await?;
+                was_kept = plan.was_kept;
+                (Write::of_change(change, plan), None)
             }
             Statement::Insert(insert) if options.analyze => {
                 let rows = count_of(self.insert(insert, parameters, cancel).await?).await?;
@@ -218,7 +224,7 @@ impl Session {
         let planning = ran.map_or(Some(whole), |(_, planning)| planning);
         let execution = whole - planning.unwrap_or_default();
         let part = Part::Write(Write { actual: ran.map(|(rows, _)| Actual::within(rows, execution)), ..write });
-        Ok(Explained { part, was_kept: false, planning, execution: options.analyze.then_some(execution) })
+        Ok(Explained { part, was_kept, planning, execution: options.analyze.then_some(execution) })
     }
 
     fn watched_plans(&mut self) -> Vec<Plan> {
