@@ -3,8 +3,8 @@
 //!
 //! [`write`] streams sorted rows into a new file. [`SegmentReader`] prunes row groups and reads columns of them. Below
 //! them, each using those before: [`encoding`] (values to bytes), `page` (compression and checksum), `zone` (zone
-//! maps), `filter` (Bloom filters),
-//! `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (the frame of a file).
+//! maps), `filter` (Bloom filters), `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (the
+//! frame of a file).
 
 pub mod encoding;
 mod page;

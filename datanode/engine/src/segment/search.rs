@@ -22,7 +22,7 @@ impl<F: DiskFile> SegmentReader<F> {
     }
 
     /// The row groups that may have a value within the bound, in a file that is sorted by this column, NULL first.
-    /// `None` if zone maps do not follow that order. Only a file with filters is sure to have the order of its manifest.
+    /// `None` if zone maps do not follow that order. An older release, without filters, sorted in another way.
     pub fn search(&self, column: &Column, bound: &Bound) -> Option<Range<usize>> {
         let (at, _) = self.filters(column).filter(|_| !column.sql_type.arrow().is_floating())?;
         let groups = self.footer().get().row_groups.as_slice();

@@ -327,7 +327,7 @@ impl<D: Disk> ScanStream<D> {
         Ok(())
     }
 
-    /// Reads the sought rows of a row group that new deletions may have hit, if they are few. False: they were not read.
+    /// Reads the sought rows of a row group that new deletions may have hit, if they are few. False: nothing was read.
     async fn look_up(&mut self, piece: &Piece<D>) -> Result<bool, Refusal> {
         let Some(sought) = &self.sought else { return Ok(false) };
         let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.deletions) else {
