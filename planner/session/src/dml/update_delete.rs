@@ -4,6 +4,7 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod explain;
+mod kept;
 mod pushed;
 
 use std::collections::HashSet;
@@ -43,6 +44,7 @@ use meridian_proto::{ColumnId, SqlType};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::kept::Kept;
 use self::pushed::Way;
 use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
 use super::returning::Written;
@@ -80,8 +82,9 @@ pub(crate) struct Ran {
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
 struct SearchPlan {
-    /// The plan with nothing pushed down, until it is known where the rows are changed.
     query: Arc<dyn ExecutionPlan>,
+    /// Whether the query has its fragments. A new plan gets them once it is known where the rows are changed.
+    is_ready: bool,
     /// Builds the new rows; `None` for DELETE.
     maker: Option<RowMaker>,
     /// Positions in the table of the computed columns, which are the query's last.
@@ -93,6 +96,8 @@ struct SearchPlan {
     returning: Option<Returning>,
     /// Whether the query may return only some of several equal rows.
     spares_twins: bool,
+    /// Whether the query came from the plan cache.
+    was_kept: bool,
 }
 
 /// The running query of an UPDATE or DELETE.
@@ -218,7 +223,7 @@ impl Session {
         let asked = self.check_change(change, catalog, parameters, cancel)?;
         self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
         let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
-        found.query = self.runnable(found.query, cancel)?;
+        self.make_ready(&mut found, cancel)?;
         match decided {
             Some(rows) => Ok(self.search_in(&asked, found, ready(rows))),
             None => self.start_search(&asked, found).await,
@@ -246,18 +251,28 @@ impl Session {
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
         let (query, returning, carried) = queries(change, &table, &planning, is_numbered)?;
-        let plan = valued(&planning, &query, &table, carried.end, &computed)?;
-        let written = written_schema(&table, &plan, carried.clone());
+        let kept = Box::pin(self.kept_search(asked, &query, &computed)).await?;
+        let is_ready = matches!(kept, Kept::Plan(_));
+        let (query, written, spares_twins, was_kept) = if let Kept::Plan(planned) = kept {
+            (planned.plan, table.schema.arrow(), false, planned.was_kept)
+        } else {
+            let plan = valued(&planning, &query, &table, carried.end, &computed)?;
+            let written = written_schema(&table, &plan, carried.clone());
+            let plan = planning.optimize(plan)?;
+            let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
+            let query = self.uncut_plan(&plan, cancel).await?;
+            if let Kept::Failed(fingerprint) = kept {
+                self.gateway.plans.note_failure(&fingerprint);
+            }
+            (query, written, spares_twins, false)
+        };
         let is_reset = |position: &usize| {
             values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
         };
         let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
         let maker = change.values.as_ref().map(|_| RowMaker::new(Arc::clone(&table), given, &planning)).transpose()?;
         let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
-        let plan = planning.optimize(plan)?;
-        let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
-        let query = self.uncut_plan(&plan, cancel).await?;
-        Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins })
+        Ok(SearchPlan { query, is_ready, maker, computed, carried, written, returning, spares_twins, was_kept })
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
@@ -267,13 +282,23 @@ impl Session {
         way: &Way,
         cancel: &CancellationToken,
     ) -> Result<ChangePlan, SqlError> {
+        let was_kept = found.was_kept;
         Ok(match way {
-            Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
+            Ok(pushed) => {
+                ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None, was_kept }
+            }
             Err(detour) => {
-                found.query = self.runnable(Arc::clone(&found.query), cancel)?;
-                ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
+                self.make_ready(found, cancel)?;
+                ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour), was_kept }
             }
         })
+    }
+
+    fn make_ready(&self, found: &mut SearchPlan, cancel: &CancellationToken) -> Result<(), SqlError> {
+        if !std::mem::replace(&mut found.is_ready, true) {
+            found.query = self.runnable(Arc::clone(&found.query), cancel)?;
+        }
+        Ok(())
     }
 
     async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {

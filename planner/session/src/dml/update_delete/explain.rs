@@ -33,6 +33,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let asked = self.check_change(change, catalog, parameters, cancel)?;
-        self.runnable(self.plan_search(&asked, change.is_numbered(&asked.table)).await?.query, cancel)
+        let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
+        self.make_ready(&mut found, cancel).map(|()| found.query)
     }
 }

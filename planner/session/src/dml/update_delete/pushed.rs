@@ -102,7 +102,8 @@ impl Session {
         if self.code.watches(table.id) {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
-        let query = distribute(Arc::clone(&found.query), self.settings().is_on("meridian.enable_leaves"))?;
+        let (query, leaves) = (Arc::clone(&found.query), self.settings().is_on("meridian.enable_leaves"));
+        let query = if found.is_ready { query } else { distribute(query, leaves)? };
         let mut cut = Cut::default();
         let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
         let Some((mut fragment, scan)) = fragment.zip(cut.scan).filter(|_| cut.sides.len() <= JOINS_MAX) else {
