@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn extensions_are_named() {
         let sql = "CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA public VERSION '2.9' CASCADE";
-        let Statement::CreateExtension { name } = parse(sql).unwrap().remove(0) else { panic!() };
+        let Statement::CreateExtension { name, .. } = parse(sql).unwrap().remove(0) else { panic!() };
         assert_eq!(name, "timescaledb");
     }
 }

@@ -591,7 +591,7 @@ mod tests {
     #[test]
     fn roles_change_and_own() {
         assert!(matches!(one("ALTER ROLE a SET search_path TO x, y"),
-            RoleStatement::Configure { parameter: Some(name), value: SetValue::Value(value), .. }
+            RoleStatement::Configure(SettingChange { parameter: Some(name), value: Some(SetValue::Value(value)), .. })
             if name == "search_path" && value == "x, y"));
         assert!(matches!(one("ALTER USER a RENAME TO b"), RoleStatement::Rename { .. }));
         assert!(matches!(one("ALTER VIEW v OWNER TO a"), RoleStatement::Own { .. }));
