@@ -51,6 +51,19 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "planner/generic",
+        &[
+            "fragment",
+            "planner-base",
+            "planner-binder",
+            "planner-catalog",
+            "planner-logical",
+            "planner-physical",
+            "planner-syntax",
+            "proto",
+        ],
+    ),
+    (
         "planner/session",
         &[
             "backup",
@@ -61,6 +74,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-base",
             "planner-binder",
             "planner-catalog",
+            "planner-generic",
             "planner-logical",
             "planner-physical",
             "planner-syntax",

@@ -36,7 +36,7 @@ use meridian_store::Locations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
-use crate::plan_cache::generic_scan::ORDER_JOINS;
+use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.

@@ -5,11 +5,6 @@
 //! settings that affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own
 //! catalog view. A failure within the cache is not an error: the statement is then planned without it.
 
-mod bound_expressions;
-pub(crate) mod generic_scan;
-mod bind;
-mod template;
-
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -28,7 +23,7 @@ use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-pub(crate) use self::template::{Asked, OfChange, Shape, Tables, Template, has_join};
+pub(crate) use meridian_planner_generic::template::{Asked, OfChange, Shape, Tables, Template, has_join};
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;

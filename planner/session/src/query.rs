@@ -37,13 +37,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::dispatch::{learn_all, or_texts};
-use crate::plan_cache::generic_scan::GenericCatalog;
 use crate::plan_cache::has_join;
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
 use crate::transaction::temporary::Temporary;
+use meridian_planner_generic::generic_scan::GenericCatalog;
 
 /// A query that is ready to be executed.
 pub(crate) struct PlannedQuery {

@@ -52,8 +52,8 @@ use meridian_proto::command::{Command, Reply};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ChunkId, JobId, Refusal, TableId};
 
-use crate::plan_cache::generic_scan::ORDER_JOINS;
 use crate::plan_cache::tests::check_kept;
+use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Shards in memory, which record the number of rows that each fragment returned.
 #[derive(Debug)]

@@ -36,8 +36,8 @@ use meridian_planner_physical::rules::after_push_down;
 use meridian_planner_physical::rules::push_down::absorbed;
 use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 
-use super::bound_expressions::{bound, has_plan_parameter};
-use super::generic_scan::{Bindings, GenericScanExec};
+use crate::bound_expressions::{bound, has_plan_parameter};
+use crate::generic_scan::{Bindings, GenericScanExec};
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
 /// Operators of a plan with joins stay at the gateway, until its stages have run.

@@ -31,7 +31,7 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
-use super::bound_expressions::bound;
+use crate::bound_expressions::bound;
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
@@ -43,18 +43,18 @@ pub(crate) struct Bindings {
 
 /// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
 /// statement.
-pub(crate) struct GenericCatalog<'a> {
+pub struct GenericCatalog<'a> {
     catalog: &'a StatementCatalog,
     found: Mutex<Vec<(Name, Arc<Table>)>>,
 }
 
 impl<'a> GenericCatalog<'a> {
-    pub(crate) fn new(catalog: &'a StatementCatalog) -> Self {
+    pub fn new(catalog: &'a StatementCatalog) -> Self {
         Self { catalog, found: Mutex::default() }
     }
 
     /// All tables that the plan uses, by the names in the query.
-    pub(crate) fn into_found(self) -> Vec<(Name, Arc<Table>)> {
+    pub fn into_found(self) -> Vec<(Name, Arc<Table>)> {
         self.found.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -191,7 +191,7 @@ pub(crate) struct GenericScanExec {
 }
 
 /// The rule that orders joins, also those of cached plans.
-pub(crate) const ORDER_JOINS: OrderJoins = OrderJoins(|plan| plan.downcast_ref::<GenericScanExec>()?.estimate.clone());
+pub const ORDER_JOINS: OrderJoins = OrderJoins(|plan| plan.downcast_ref::<GenericScanExec>()?.estimate.clone());
 
 impl GenericScanExec {
     fn new(

@@ -30,8 +30,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
-use super::bind::{bind, check_may_be_kept};
-use super::generic_scan::{Bindings, GenericCatalog, GenericScanExec};
+use crate::bind::{bind, check_may_be_kept};
+use crate::generic_scan::{Bindings, GenericCatalog, GenericScanExec};
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -40,7 +40,7 @@ const OPERATOR_BYTES: usize = 4 << 10;
 const EXPRESSION_BYTES: usize = 256;
 
 /// A statement that looks for its plan.
-pub(crate) struct Asked<'a> {
+pub struct Asked<'a> {
     pub fingerprint: &'a Fingerprint,
     pub parameters: &'a [ScalarValue],
     pub environment: &'a Arc<Environment>,
@@ -52,35 +52,35 @@ pub(crate) struct Asked<'a> {
 
 /// The query of an UPDATE or DELETE, which was printed for its fingerprint.
 #[derive(Clone, Copy)]
-pub(crate) struct OfChange<'a> {
+pub struct OfChange<'a> {
     pub tree: &'a ast::Query,
     pub assignment: Assignment<'a>,
 }
 
 /// The constants and parameters of a text that become plan parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub struct Shape {
     constants: BTreeSet<usize>,
     parameters: BTreeSet<usize>,
 }
 
 impl Shape {
-    pub(crate) fn is_generic_constant(&self, index: usize) -> bool {
+    pub fn is_generic_constant(&self, index: usize) -> bool {
         self.constants.contains(&index)
     }
 
-    pub(crate) fn is_generic_parameter(&self, index: usize) -> bool {
+    pub fn is_generic_parameter(&self, index: usize) -> bool {
         self.parameters.contains(&index)
     }
 }
 
 /// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tables(pub Vec<(Name, Arc<Table>)>);
+pub struct Tables(pub Vec<(Name, Arc<Table>)>);
 
 impl Tables {
     /// Whether the names still refer to the same, unchanged tables.
-    pub(crate) fn hold(&self, catalog: &StatementCatalog) -> bool {
+    pub fn hold(&self, catalog: &StatementCatalog) -> bool {
         self.0.iter().all(|(name, table)| match catalog.resolve(name) {
             Some(now) => {
                 (Arc::ptr_eq(&now, table) || now == *table) && catalog.check_table(&now, Privileges::SELECT).is_ok()
@@ -90,7 +90,7 @@ impl Tables {
     }
 }
 
-pub(crate) struct Template {
+pub struct Template {
     tables: Tables,
     columns: Vec<OutputColumn>,
     plan_parameters: Vec<PlanParameter>,
@@ -107,7 +107,7 @@ pub(crate) struct Template {
 
 impl Template {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
-    pub(crate) fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
+    pub fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
         let tree = parse_query_text(asked.fingerprint.text())?;
         if asked.change.is_some_and(|change| *change.tree != *tree) {
@@ -125,22 +125,22 @@ impl Template {
     }
 
     /// Whether the template is still valid for a statement.
-    pub(crate) fn holds(&self, catalog: &StatementCatalog) -> bool {
+    pub fn holds(&self, catalog: &StatementCatalog) -> bool {
         self.tables.hold(catalog)
     }
 
     /// Whether none of its tables was dropped, after which the template can never be valid again.
-    pub(crate) fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
+    pub fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
         let whole = catalog.view.whole();
         self.tables.0.iter().all(|(_, table)| whole.table(table.id).is_some())
     }
 
-    pub(crate) fn columns(&self) -> &[OutputColumn] {
+    pub fn columns(&self) -> &[OutputColumn] {
         &self.columns
     }
 
     /// The plan for one statement.
-    pub(crate) async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    pub async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let value = |plan_parameter: &PlanParameter| {
             plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
         };
@@ -205,7 +205,7 @@ impl Template {
     }
 
     /// Estimated size of the template and all its physical plans.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 }
@@ -278,7 +278,7 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     Ok(Attempt::Made(Box::new((shape, template))))
 }
 
-pub(crate) fn has_join(plan: &LogicalPlan) -> Result<bool> {
+pub fn has_join(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))
 }
 

@@ -1,0 +1,9 @@
+//! Generic plans: physical plans with plan parameters where a statement has its values. A [`template::Template`] is
+//! made once from a text, and is then bound to the values, the snapshot and the chunks of each statement.
+//!
+//! Modules in order; each uses only those above it.
+
+mod bound_expressions;
+pub mod generic_scan;
+mod bind;
+pub mod template;
