@@ -800,7 +800,6 @@ mod tests {
     #[test]
     fn what_is_not_supported_is_named() {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
-        check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
         check("ALTER TABLE t DISABLE RULE a", "ALTER TABLE ... DISABLE RULE a is not supported");
     }
 

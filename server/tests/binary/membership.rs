@@ -174,6 +174,8 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
     assert!(refused.error_line().contains("still holds data"), "{refused:?}");
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "64");
 
+    // Chunks would otherwise begin to move to the new node.
+    assert_eq!(meridian(&["rebalance", "--pause", "--cluster", &address]).code, Some(0));
     cluster.add_data("dn3", &[]);
     cluster.wait_ready();
     let id = node_id(&cluster, "dn3").to_string();

@@ -338,7 +338,7 @@ fn parameters_are_told(address: SocketAddr) {
 fn strangers_are_refused(address: SocketAddr) {
     let cases = [
         ("root", "meridian", "28000", "role \"root\" does not exist"),
-        ("meridian", "postgres", "3D000", "database \"postgres\" does not exist"),
+        ("meridian", "nowhere", "3D000", "database \"nowhere\" does not exist"),
     ];
     for (user, database, sqlstate, message) in cases {
         let mut client = Client::bare(address);

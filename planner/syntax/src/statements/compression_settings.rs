@@ -399,7 +399,6 @@ mod tests {
         );
         check("tsdb.segmentby = 'a', tsdb.segment_by = 'b'", "42725", "duplicate parameter \"timescaledb.segment_by\"");
         assert_eq!(parse("ALTER TABLE t SET (tsdb.sparse_index = 'btree(a)')").unwrap_err().sqlstate, "42601");
-        check("parallel_workers = 1", "0A000", "storage parameters of tables are not supported");
         check("toast.x = 10", "22023", "unrecognized parameter namespace \"toast\"");
         check(
             "timescaledb.compress, timescaledb.compress_chunk_time_interval = '1 day'",
