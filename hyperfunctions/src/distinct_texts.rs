@@ -10,11 +10,11 @@ use datafusion::logical_expr::ColumnarValue;
 
 use crate::string_budget::{check_bytes, column_of};
 
-/// Places of a batch at which texts are sampled. Among 128 of 2,048 distinct texts, four repeats are to be expected.
-const SAMPLES: usize = 128;
+/// Places of a batch at which texts are sampled. Among 256 of 4,096 distinct texts, eight repeats are to be expected.
+const SAMPLES: usize = 256;
 
 /// Fewest rows for each distinct text with which the search pays.
-const REPEATS_MIN: usize = 4;
+const REPEATS_MIN: usize = 2;
 
 /// The result of `run` for all rows; `None` unless exactly one argument is a column, and has texts that repeat.
 pub(crate) fn by_distinct_texts(
@@ -36,18 +36,19 @@ pub(crate) fn by_distinct_texts(
 }
 
 fn seem_to_repeat(texts: &StringArray) -> bool {
-    let stride = texts.len() / SAMPLES;
-    if stride < 2 {
+    if texts.len() < SAMPLES {
         return false;
     }
+    let samples = SAMPLES.min(texts.len() / 2);
+    let stride = texts.len() / samples;
     // Series take turns in a fixed order, which evenly spaced samples could miss.
-    let rows = (0..SAMPLES).map(|sample| sample * stride + (sample * sample * 7919 / 8) % (stride - 1));
+    let rows = (0..samples).map(|sample| sample * stride + (sample * sample * 7919 / 8) % (stride - 1));
     let (mut seen, mut repeats, mut runs) = (HashSet::with_capacity(SAMPLES), 0, 0);
     for row in rows {
         repeats += usize::from(!seen.insert(texts.value(row)));
         runs += usize::from(texts.value(row) == texts.value(row + 1));
     }
-    repeats >= 2 || runs > SAMPLES / 2
+    repeats > 0 || runs > samples / 2
 }
 
 /// The distinct texts in the order of their first rows, and each row's place among them; `None` if they are many.
@@ -108,12 +109,12 @@ mod tests {
 
     #[test]
     fn texts_that_repeat_are_computed_once() {
-        for period in [1, 7, 64, 200, 256, 1000] {
+        for period in [1, 7, 64, 200, 256, 1000, 2000, 4000] {
             assert_eq!(computed_rows(|row| Some((row % period).to_string())), Some(period));
         }
         assert_eq!(computed_rows(|row| Some((row / 16).to_string())), Some(512));
         assert_eq!(computed_rows(|row| (row % 2 == 0).then(String::new)), Some(2));
         assert_eq!(computed_rows(|row| Some(row.to_string())), None);
-        assert_eq!(computed_rows(|row| Some(row.max(4096).to_string())), None);
+        assert_eq!(computed_rows(|row| Some(row.max(3000).to_string())), None);
     }
 }
