@@ -164,9 +164,14 @@ impl ColumnBuilder {
     }
 
     /// Appends a value in text form that has no NUL character.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "COPY would pay for a call with each field")]
     pub(crate) fn push_str(&mut self, text: &str, format: &Format) -> Result<(), ValueError> {
         match &mut self.values {
+            Values::Float8(builder) => {
+                builder.append_value(float::parse_f64(text.as_bytes())?);
+                Ok(())
+            }
             Values::Text(builder) => append_text(builder, text, &mut self.byte_count),
             Values::Sized(builder, sql_type) => {
                 append_text(builder, &string::fit_length(sql_type, text)?, &mut self.byte_count)

@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 
 use super::binary::{BinaryReader, row_too_long};
 use super::error::CopyError;
-use super::fields::Fields;
+use super::fields::{Fields, is_null};
 use super::hints;
 use super::lines::{Found, LineScanner};
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
@@ -220,8 +220,9 @@ impl LineReader {
         if count != rows.columns.len() {
             return self.wrong_count(text, rows);
         }
-        for place in 0..count {
-            self.convert(place, text, rows)?;
+        match self.fields.plain_ends() {
+            Some(ends) => self.convert_plain(ends, text, rows)?,
+            None => (0..count).try_for_each(|place| self.convert(place, text, rows))?,
         }
         rows.finish_row(end).map_err(|error| self.in_line(error, text))
     }
@@ -235,8 +236,23 @@ impl LineReader {
         Ok(())
     }
 
+    /// Converts the fields of a row without quotes and escapes, as most rows are.
+    fn convert_plain(&self, ends: &[u32], row: &str, rows: &mut Rows) -> Result<(), CopyError> {
+        let (null, mut start) = (self.options.null.as_str(), 0);
+        for (column, end) in rows.columns.iter_mut().zip(ends) {
+            // Delimiters are ASCII, so every end is a character boundary.
+            let field = row.get(start..*end as usize).unwrap_or_default();
+            start = *end as usize + 1;
+            if is_null(field, null) && !column.force_not_null {
+                column.builder.push_null();
+            } else if let Err(error) = column.builder.push_str(field, &rows.format) {
+                return Err(self.in_field(error, &column.name, field));
+            }
+        }
+        Ok(())
+    }
+
     /// Converts a field and appends it to its column.
-    #[inline]
     fn convert(&self, place: usize, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
         let null = self.options.null.as_str();
         let column = &mut rows.columns[place];
@@ -245,18 +261,18 @@ impl LineReader {
             Some(field) if column.force_null && field == null => None,
             field => field,
         };
-        match field {
-            None => column.builder.push_null(),
-            Some(field) => {
-                if let Err(error) = column.builder.push_str(field, &rows.format) {
-                    let mut error = CopyError::at_line(error, self.line);
-                    error.column = Some(column.name.clone());
-                    error.value = Some(field.to_owned());
-                    return Err(error);
-                }
-            }
-        }
-        Ok(())
+        let Some(field) = field else {
+            column.builder.push_null();
+            return Ok(());
+        };
+        column.builder.push_str(field, &rows.format).map_err(|error| self.in_field(error, &column.name, field))
+    }
+
+    #[cold]
+    fn in_field(&self, error: ValueError, column: &str, field: &str) -> CopyError {
+        let mut error = self.in_line(error, field);
+        error.column = Some(column.to_owned());
+        error
     }
 
     /// The error for a wrong number of fields. As in PostgreSQL, extra fields are reported before any field is

@@ -41,6 +41,11 @@ impl Fields {
         if self.is_plain { self.ends.len() } else { self.text_ends.len() }
     }
 
+    /// The end of each field of the last row, if that has no quotes and escapes.
+    pub(super) fn plain_ends(&self) -> Option<&[u32]> {
+        self.is_plain.then_some(&self.ends)
+    }
+
     /// A field of the last row; `None` for NULL.
     #[inline]
     pub(super) fn get<'a>(&'a self, place: usize, row: &'a str, null: &str) -> Option<&'a str> {
@@ -143,7 +148,7 @@ impl Fields {
 }
 
 #[inline]
-fn is_null(field: &str, null: &str) -> bool {
+pub(super) fn is_null(field: &str, null: &str) -> bool {
     field.len() == null.len() && (field.is_empty() || field == null)
 }
 
