@@ -85,6 +85,16 @@ pub fn run(mut command: Command) -> Output {
 pub fn signal_child(id: u32, signal: Signal) {
     // An error means that the child has ended.
     let _ = kill(Pid::from_raw(id.cast_signed()), signal);
+    // On a busy machine other threads work on until one of them has taken the signal.
+    let has_running_thread = || {
+        let threads = std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+        let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+        states.any(|state| state.contains(") R ") || state.contains(") S "))
+    };
+    let started = std::time::Instant::now();
+    while signal == Signal::SIGSTOP && has_running_thread() && started.elapsed().as_secs() < 1 {
+        std::thread::yield_now();
+    }
 }
 
 /// Lets the kernel send the signal when the test ends, so that a test that is killed leaves nothing behind.
