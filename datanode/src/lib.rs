@@ -18,6 +18,7 @@
 pub mod bridge;
 mod watchdog;
 mod locks;
+mod turns;
 mod request;
 mod gates;
 mod readers;

@@ -1,6 +1,7 @@
 //! The calls for locks: on keys before rows are inserted with them, on rows before they are changed (R21).
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_engine::{Shard, Write};
@@ -8,10 +9,11 @@ use meridian_proto::{Refusal, TransactionId, wire};
 use tokio::time::Instant;
 
 use crate::bridge::Lane;
-use crate::locks::{Locked, Wanted};
+use crate::locks::{Locked, Releasing, Wanted};
 use crate::replica_roles::LocalChunk;
-use crate::request::LockCall;
+use crate::request::{ChunkRef, LockCall};
 use crate::service::Inner;
+use crate::turns::Turn;
 
 /// Interval at which a lock on a whole chunk looks whether its stages are decided.
 const STAGES_PAUSE: Duration = Duration::from_millis(5);
@@ -20,7 +22,17 @@ const STAGES_PAUSE: Duration = Duration::from_millis(5);
 const ROWS_WAIT: Duration = Duration::from_secs(10);
 
 impl Inner {
-    pub(crate) async fn lock(&self, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+        let turn = call.turn;
+        let answer = self.lock_in_turn(call).await;
+        match answer {
+            Err(Refusal::Conflict(_)) => self.turns.keep(turn),
+            _ => self.turns.give_up(turn),
+        }
+        answer
+    }
+
+    async fn lock_in_turn(&self, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
@@ -31,7 +43,7 @@ impl Inner {
         let mut locked =
             if call.wanted.all { self.wait_for_stages(&local, transaction, deadline).await? } else { Locked::Yes };
         if locked == Locked::Yes {
-            locked = self.locks.acquire(chunk.chunk, transaction, &call.wanted, call.has_locks, deadline).await?;
+            locked = self.acquire(&local, &call, deadline).await?;
         }
         if let Locked::Busy(holders) = locked {
             let holders = holders.into_iter().map(Into::into).collect();
@@ -42,15 +54,59 @@ impl Inner {
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
             return Err(Refusal::NotPrimary { chunk: chunk.chunk, known: view.version() });
         }
-        if let Some((rows, snapshot)) = call.rows {
-            let check = move |shard: Shard| async move {
-                shard.check_unchanged(chunk.chunk, chunk.epoch, transaction, snapshot, &rows)
-            };
-            local.shard.call(Lane::Write, check).await?;
-        }
-        let bound = move |shard: Shard| async move { shard.time_max(chunk.chunk, chunk.epoch) };
-        let time_max = if call.wants_time_max { Some(local.shard.call(Lane::Write, bound).await?) } else { None };
+        check_unchanged(&local, &call).await?;
+        let time_max = if call.wants_time_max { Some(self.time_max(&local, chunk).await?) } else { None };
         Ok(wire::LockResponse { is_locked: true, holders: Vec::new(), time_max })
+    }
+
+    async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<Locked, Refusal> {
+        let LockCall { chunk: ChunkRef { chunk, .. }, transaction, ref wanted, has_locks, turn, .. } = *call;
+        if turn.ticket == 0 {
+            return self.locks.acquire(chunk, transaction, wanted, has_locks, deadline).await;
+        }
+        loop {
+            self.turns.wait_for(turn, deadline).await;
+            let locked = self.locks.acquire(chunk, transaction, wanted, has_locks, Instant::now()).await?;
+            if locked == Locked::Yes || Instant::now() >= deadline {
+                return Ok(locked);
+            }
+            self.turns.give_up(turn);
+            if let busy @ Locked::Busy(_) = self.locks.wait_free(chunk, transaction, wanted, deadline).await {
+                return Ok(busy);
+            }
+            self.turns.keep(turn);
+            // A lock on a version that is gone would only keep the other writers from learning that.
+            check_unchanged(local, call).await?;
+        }
+    }
+
+    /// Takes the locks of a write that is a whole transaction, if they are free and it has its turn.
+    pub(crate) async fn lock_for(
+        &self,
+        write: &Write,
+        wanted: &Wanted,
+        turn: Turn,
+    ) -> Result<Option<Releasing>, Refusal> {
+        if self.turns.is_preceded(turn) {
+            return Ok(None);
+        }
+        let locked = self.locks.acquire(write.chunk, write.transaction, wanted, false, Instant::now()).await?;
+        Ok((locked == Locked::Yes).then(|| {
+            self.turns.give_up(turn);
+            Releasing(Arc::clone(&self.locks), write.transaction)
+        }))
+    }
+
+    /// A time that no row of the chunk exceeds. Only the first question of an epoch visits the shard.
+    async fn time_max(&self, local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Refusal> {
+        if let Some((_, time)) = self.locks.time_max(chunk).filter(|(of, _)| *of == epoch) {
+            return Ok(time);
+        }
+        let locks = Arc::clone(&self.locks);
+        let ask = move |shard: Shard| async move {
+            shard.time_max(chunk, epoch).inspect(|time| locks.note_time_max(chunk, Some((epoch, *time))))
+        };
+        local.shard.call(Lane::Write, ask).await
     }
 
     /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no
@@ -110,4 +166,11 @@ impl Inner {
         };
         wire::WaitsResponse { waits: self.locks.waits().into_iter().map(wait).collect() }
     }
+}
+
+async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Refusal> {
+    let Some((rows, snapshot)) = call.rows.clone() else { return Ok(()) };
+    let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
+    let check = move |shard: Shard| async move { shard.check_unchanged(chunk, epoch, transaction, snapshot, &rows) };
+    local.shard.call(Lane::Write, check).await
 }

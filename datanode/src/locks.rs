@@ -1,12 +1,12 @@
 //! Locks of transactions on keys and rows, for the chunks that this node leads (R21). They are kept in memory only.
 //! At a new primary, an undecided transaction therefore locks each chunk that it wrote to as a whole.
 
-use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_engine::locks::LockTable;
 pub use meridian_engine::locks::Wanted;
-use meridian_proto::{ChunkId, Refusal, TransactionId};
+use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,6 +16,17 @@ pub struct Locks {
     /// Chunks that this node has led without a break since their locks were last dropped.
     led: Mutex<HashSet<ChunkId>>,
     released: Notify,
+    /// For chunks whose keys were locked, a time that no row exceeds. A write raises it before its locks can end.
+    time_max: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
+}
+
+/// Releases all locks of a transaction when dropped.
+pub struct Releasing(pub Arc<Locks>, pub TransactionId);
+
+impl Drop for Releasing {
+    fn drop(&mut self) {
+        self.0.release(self.1);
+    }
 }
 
 /// The result of an attempt to lock. `Busy` lists the transactions that hold conflicting locks.
@@ -122,10 +133,23 @@ impl Locks {
 
     /// Drops the locks of a chunk that this node no longer leads.
     pub fn resign(&self, chunk: ChunkId) {
+        self.note_time_max(chunk, None);
         if self.led.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk) {
             self.lock().forget_chunk(chunk);
             self.released.notify_waiters();
         }
+    }
+
+    /// The last time that was noted for a chunk, with the epoch in which it holds.
+    pub fn time_max(&self, chunk: ChunkId) -> Option<(Epoch, i64)> {
+        self.time_max.lock().unwrap_or_else(PoisonError::into_inner).get(&chunk).copied()
+    }
+
+    /// Only the chunk's shard may note a time, so that no older one replaces a newer.
+    pub fn note_time_max(&self, chunk: ChunkId, time: Option<(Epoch, i64)>) {
+        let mut times = self.time_max.lock().unwrap_or_else(PoisonError::into_inner);
+        times.remove(&chunk);
+        times.extend(time.map(|time| (chunk, time)));
     }
 
     pub fn presumed(&self) -> HashSet<(ChunkId, TransactionId)> {

@@ -14,6 +14,7 @@ use meridian_proto::{
 };
 
 use crate::locks::Wanted;
+use crate::turns::Turn;
 
 /// A chunk with its epoch, as the sender knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub struct WriteCall {
     pub has_locks: bool,
     /// The portion that has the rows.
     pub portion: Option<u64>,
+    /// Locks that a write in one phase takes for itself.
+    pub lock: Option<(Wanted, Turn)>,
 }
 
 pub struct LockCall {
@@ -45,6 +48,7 @@ pub struct LockCall {
     /// The portion that has the locks and the rows.
     pub portion: Option<u64>,
     pub wants_time_max: bool,
+    pub turn: Turn,
 }
 
 pub struct UndoCall {
@@ -140,6 +144,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             floor,
             has_locks: wire.has_locks,
             portion: wire.portion,
+            lock: wire.lock.filter(|_| floor.is_some()).map(|lock| locks_of(&lock, chunk)).transpose()?,
         })
     }
 }
@@ -150,12 +155,15 @@ impl TryFrom<wire::LockRequest> for LockCall {
     fn try_from(wire: wire::LockRequest) -> Result<Self, Refusal> {
         check_wire_version(wire.wire_version)?;
         let snapshot = Ts(wire.snapshot);
+        let chunk = chunk_ref(wire.chunk)?;
+        let (wanted, turn) = locks_of(&wire, chunk.chunk)?;
         let rows = wire.rows.map(|rows| deleted_rows(rows).map(|rows| (rows, snapshot))).transpose()?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
-            chunk: chunk_ref(wire.chunk)?,
+            chunk,
             transaction: transaction(wire.transaction)?,
-            wanted: Wanted { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all },
+            wanted,
+            turn,
             has_locks: wire.has_locks,
             wait: Duration::from_millis(wire.wait_ms.into()),
             rows,
@@ -163,6 +171,11 @@ impl TryFrom<wire::LockRequest> for LockCall {
             wants_time_max: wire.wants_time_max,
         })
     }
+}
+
+fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(Wanted, Turn), Refusal> {
+    let wanted = Wanted { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all };
+    Ok((wanted, Turn { chunk, row_key: wire.row_key, ticket: wire.ticket }))
 }
 
 impl TryFrom<wire::UndoRequest> for UndoCall {

@@ -553,7 +553,13 @@ impl LeafReader<'_> {
             return Ok(());
         }
         let batch = match batch {
-            Ok(batch) => with_schema(&batch, &open.schema),
+            Ok(batch) => with_schema(&batch, &open.schema).and_then(|batch| {
+                // No filter follows a leaf that is the whole fragment.
+                match self.work.plan.downcast_ref::<ChunkScanExec>() {
+                    Some(leaf) => leaf.rows_at_points(batch),
+                    None => Ok(batch),
+                }
+            }),
             Err(refusal) => Err(DataFusionError::External(Box::new(refusal))),
         };
         let batch = match batch {

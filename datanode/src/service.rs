@@ -32,6 +32,7 @@ use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall, WriteCall,
 };
 use crate::seal::seal;
+use crate::turns::Turns;
 
 /// Bytes of rows that are queued for or being written to one shard's WAL. This is four of the longest messages.
 const WRITE_BYTES_MAX: usize = 256 << 20;
@@ -65,6 +66,7 @@ pub(crate) struct Inner {
     /// Renewals by gateways, and transactions that their holder does not know.
     pub(crate) renewals: Renewals,
     pub(crate) locks: Arc<Locks>,
+    pub(crate) turns: Turns,
     pub(crate) pending: PendingRowsStore,
     pub(crate) healer: Arc<Healer>,
 }
@@ -97,6 +99,7 @@ impl Service {
             draining,
             renewals,
             locks,
+            turns: Turns::default(),
             pending,
             healer,
         }))
@@ -126,7 +129,11 @@ impl Inner {
             // R13: a search for silent gateways may have listed the stages before this one.
             self.renewals.renew(transaction, Instant::now());
         }
-        let lacks_locks = || call.has_locks && !self.locks.holds(chunk.chunk, transaction);
+        let own_locks = match &call.lock {
+            Some((wanted, turn)) => self.lock_for(&write, wanted, *turn).await?,
+            None => None,
+        };
+        let lacks_locks = || (call.has_locks || call.lock.is_some()) && !self.locks.holds(chunk.chunk, transaction);
         // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
         let came_without_locks = lacks_locks();
         if write.deleted.is_some() && !came_without_locks {
@@ -138,14 +145,19 @@ impl Inner {
         // caller is gone.
         let pass = self.roles.gates.enter(chunk).await?;
         let has_lost_locks = came_without_locks || lacks_locks();
+        let locks = Arc::clone(&self.locks);
         let append = move |shard: Shard| async move {
-            let _pass = pass;
+            let _held = (pass, own_locks);
             // R21: another transaction may have taken the keys since. A write that is in the log already stands.
             if (has_lost_locks || has_lost_rows) && !shard.has_write(&write)? {
                 return Err(lost_locks());
             }
             floor::raise(&shard, &write, floor).await?;
-            shard.write(write).await
+            let (ChunkRef { chunk, epoch }, appended) = (chunk, shard.append(write).await?);
+            if locks.time_max(chunk).is_some() {
+                locks.note_time_max(chunk, shard.time_max(chunk, epoch).ok().map(|time| (epoch, time)));
+            }
+            appended.acknowledged().await
         };
         let written = local.shard.call(Lane::Write, append).await?;
         self.pending.remove(portion);

@@ -8,6 +8,10 @@ use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 use arrow::array::ArrayRef;
+use arrow::array::RecordBatch;
+use arrow::compute::filter_record_batch;
+use arrow::compute::kernels::cmp::eq;
+use arrow::datatypes::DataType;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, exec_err, internal_err, plan_err};
@@ -236,6 +240,27 @@ impl ChunkScanExec {
     #[must_use]
     pub fn want(&self) -> &Want {
         &self.want
+    }
+
+    /// The columns that bounds restrict to one value, with that value. Equal values of their types have equal bytes.
+    pub fn points(&self) -> impl Iterator<Item = (usize, &ScalarValue)> {
+        use DataType::{Binary, Date32, FixedSizeBinary, Int16, Int32, Int64, Timestamp, Utf8};
+        self.bounds.iter().filter_map(|bound| {
+            let value = bound.min.as_ref().filter(|_| bound.min == bound.max)?;
+            let data_type = self.table_schema.field(bound.column).data_type();
+            matches!(data_type, Binary | Date32 | FixedSizeBinary(_) | Int16 | Int32 | Int64 | Timestamp(..) | Utf8)
+                .then_some((bound.column, value))
+        })
+    }
+
+    /// Leaves out the rows of the leaf that differ from one of its [`Self::points`].
+    pub fn rows_at_points(&self, mut rows: RecordBatch) -> Result<RecordBatch> {
+        for (column, value) in self.points() {
+            if let Some(place) = self.projection.iter().position(|read| *read == column) {
+                rows = filter_record_batch(&rows, &eq(rows.column(place), &value.to_scalar()?)?)?;
+            }
+        }
+        Ok(rows)
     }
 
     /// The same leaf, restricted to the rows that its plan needs.

@@ -97,6 +97,9 @@ pub struct Timestamps {
     unlogged: Arc<Mutex<Unlogged>>,
     /// Notified of each new mark.
     marked: Arc<Notify>,
+    oracle: Arc<Mutex<Oracle>>,
+    /// Locked during a round, so that marks arrive in the order of their timestamps.
+    round: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Timestamps {
@@ -104,10 +107,10 @@ impl Timestamps {
     #[must_use]
     pub fn start(group: Group) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let timestamps = Self { waiting: sender, unlogged: Arc::default(), marked: Arc::default() };
+        let (unlogged, marked, oracle, round) = Default::default();
+        let timestamps = Self { waiting: sender, unlogged, marked, oracle, round };
         let own = timestamps.clone();
-        let runner =
-            Runner { group: group.clone(), oracle: Arc::default(), extending: Arc::default(), own: own.clone() };
+        let runner = Runner { group: group.clone(), extending: Arc::default(), own: own.clone() };
         let task = async move {
             tokio::join!(runner.run(receiver), own.mark_changes(&group), own.log_marks(&group));
         };
@@ -124,12 +127,34 @@ impl Timestamps {
         self.waiting.try_send(sender).map_err(overloaded)?;
         receiver.await.unwrap_or_else(|_| Err(Failure::Unavailable("the meta group stops".to_owned())))
     }
+
+    /// Like [`Self::next`], in the caller's task. `None` unless this member is the whole group and need not wait.
+    #[must_use]
+    pub fn next_at_once(&self, group: &Group) -> Option<Stamp> {
+        let _round = self.round.try_lock().ok()?;
+        let (leadership, floor) = (group.sole_leadership()?, group.read(|state| state.catalog.oracle_floor()));
+        let timestamp = {
+            let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
+            oracle.skip(floor);
+            // Only an ordinary round reserves the next window.
+            (!oracle.wants_more(leadership)).then(|| oracle.allocate(leadership, 2))??
+        };
+        (group.sole_leadership() == Some(leadership)).then(|| self.finish_round(group, leadership, timestamp, 1))
+    }
+
+    /// Notes the mark of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
+    fn finish_round(&self, group: &Group, leadership: Leadership, timestamp: Ts, count: u64) -> Stamp {
+        let version = group.read(|state| state.catalog.version());
+        let mark = TimeMark { time: marks::now(), snapshot: Ts(timestamp.0 + count), version };
+        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, mark);
+        self.marked.notify_one();
+        Stamp { timestamp, version }
+    }
 }
 
 #[derive(Clone)]
 struct Runner {
     group: Group,
-    oracle: Arc<Mutex<Oracle>>,
     /// Whether an entry that reserves the next window is in flight.
     extending: Arc<AtomicBool>,
     own: Timestamps,
@@ -158,7 +183,10 @@ impl Runner {
 
     /// Serves all waiting callers in one round. Later callers wait for the next round.
     async fn serve(&self, batch: &mut Vec<Waiter>) {
-        let round = self.round(batch.len() as u64).await;
+        let round = {
+            let _round = self.own.round.lock().await;
+            self.round(batch.len() as u64).await
+        };
         for (offset, waiter) in (0..).zip(batch.drain(..)) {
             let stamp = round.clone().map(|first| Stamp { timestamp: Ts(first.timestamp.0 + offset), ..first });
             // Sending fails if the caller no longer waits.
@@ -178,11 +206,7 @@ impl Runner {
             match self.group.confirm().await {
                 Ok(confirmed) if confirmed.leadership == leadership => {
                     self.group.wait_applied(confirmed.index).await?;
-                    let version = self.group.read(|state| state.catalog.version());
-                    let mark = TimeMark { time: marks::now(), snapshot: Ts(timestamp.0 + count), version };
-                    self.own.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, mark);
-                    self.own.marked.notify_one();
-                    return Ok(Stamp { timestamp, version });
+                    return Ok(self.own.finish_round(&self.group, leadership, timestamp, count));
                 }
                 // This member lost its leadership and won it again in between. The timestamp is from the window of the
                 // old term.
@@ -198,7 +222,7 @@ impl Runner {
         loop {
             let floor = self.group.read(|state| state.catalog.oracle_floor());
             let (first, wants_more) = {
-                let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut oracle = self.own.oracle.lock().unwrap_or_else(PoisonError::into_inner);
                 oracle.skip(floor);
                 (oracle.allocate(leadership, count), oracle.wants_more(leadership))
             };
@@ -237,7 +261,11 @@ impl Runner {
         let (answer, leadership) = proposed.map_err(late)??;
         // The command was refused because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
-            self.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(leadership, answer.oracle_before, upto);
+            self.own.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(
+                leadership,
+                answer.oracle_before,
+                upto,
+            );
         }
         Ok(())
     }

@@ -357,6 +357,20 @@ impl Group {
         leads.then(|| Leadership { term: metrics.vote.leader_id.term, leader: self.node() })
     }
 
+    /// The leadership of a member that is the whole group, and has applied its whole log. Nobody can know a later entry
+    /// or elect another leader, so this needs no confirmation.
+    #[must_use]
+    pub fn sole_leadership(&self) -> Option<Leadership> {
+        let is_sole = {
+            let metrics = self.0.raft.metrics();
+            let metrics = metrics.borrow();
+            metrics.running_state.is_ok()
+                && metrics.membership_config.membership().nodes().count() == 1
+                && metrics.last_applied.map(|applied| applied.index) == metrics.last_log_index
+        };
+        self.leadership().filter(|_| is_sole && !self.is_resting())
+    }
+
     /// Waits until this member's own leadership differs from `known`.
     pub async fn reign_changed(&self, known: Option<Leadership>) {
         let mut metrics = self.0.raft.metrics();

@@ -107,6 +107,11 @@ impl LocalMember for MetaService {
         let stamp = self.running()?.timestamps.next().await.ok()?;
         Some((stamp.timestamp, stamp.version))
     }
+
+    fn timestamp_at_once(&self) -> Option<(Ts, CatalogVersion)> {
+        let Phase::Running(running) = &*self.phase.borrow() else { return None };
+        running.timestamps.next_at_once(&running.group).map(|stamp| (stamp.timestamp, stamp.version))
+    }
 }
 
 #[tonic::async_trait]

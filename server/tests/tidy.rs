@@ -54,6 +54,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "planner/generic",
         &[
             "fragment",
+            "pgtypes",
             "planner-base",
             "planner-binder",
             "planner-catalog",

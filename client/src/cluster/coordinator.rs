@@ -109,6 +109,12 @@ impl Coordinator {
         self.pieces.get(&chunk) != self.refused.get(&chunk)
     }
 
+    /// The chunk of the transaction's only piece, if that is not answered yet.
+    #[must_use]
+    pub fn lone_stage(&self) -> Option<ChunkId> {
+        self.holder.filter(|_| self.unacknowledged == 1 && self.pieces.values().sum::<u32>() == 1)
+    }
+
     /// Chunks with stages.
     pub fn participants(&self) -> impl Iterator<Item = ChunkId> + '_ {
         self.pieces.keys().copied()

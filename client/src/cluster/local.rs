@@ -47,6 +47,9 @@ pub type ScanParts = BoxStream<'static, Result<ScanPart, Refusal>>;
 pub trait LocalMember: Send + Sync {
     /// A timestamp (R1) while this member leads the group; `None` when the caller must ask the group.
     async fn timestamp(&self) -> Option<(Ts, CatalogVersion)>;
+
+    /// A timestamp that needs no wait, since this member is the whole group.
+    fn timestamp_at_once(&self) -> Option<(Ts, CatalogVersion)>;
 }
 
 pub type WeakMember = Weak<dyn LocalMember>;

@@ -191,6 +191,12 @@ impl MetaClient {
     ///
     /// Waiting callers share one call. No caller joins a call that was sent before the caller came.
     pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Refusal> {
+        let leader = self.members().leader.clone();
+        if let Some(stamp) = leader.and_then(|leader| self.inner.channels.member(&leader)?.timestamp_at_once()) {
+            // A loop of statements that never wait must still let other tasks run.
+            tokio::task::coop::consume_budget().await;
+            return Ok(stamp);
+        }
         let (sender, receiver) = oneshot::channel();
         {
             let mut queue = self.inner.timestamps.lock().unwrap_or_else(PoisonError::into_inner);

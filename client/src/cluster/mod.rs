@@ -16,6 +16,7 @@ pub mod coordinator;
 pub mod view;
 pub mod data;
 pub mod failover;
+mod late;
 pub mod meta;
 mod open;
 pub mod scan;
@@ -37,7 +38,9 @@ pub use local::{Fragment, LocalDataNode, LocalMember, PlanObject, ScanPart, Scan
 pub use meta::MetaClient;
 pub use scan::ScanStream;
 pub use seal::Sealed;
-pub use transaction::{CommitError, Lock, LockWait, OwnWorkspace, Transaction, Transactions, rows_to_lock};
+pub use transaction::{
+    CommitError, Lock, LockWait, OwnWorkspace, SingleChange, Transaction, Transactions, rows_to_lock,
+};
 pub use upkeep::{ChunkSizes, Maintained, Maintenance};
 pub use view::{CatalogView, sequence_reached};
 pub use watch::CatalogWatch;
@@ -48,6 +51,7 @@ pub struct Cluster {
     pub channels: Channels,
     pub meta: MetaClient,
     pub catalog: CatalogWatch,
+    late: Arc<late::LatePieces>,
 }
 
 impl Cluster {
@@ -56,13 +60,14 @@ impl Cluster {
     pub fn start(channels: Channels, addresses: Vec<String>) -> Self {
         let meta = MetaClient::new(channels.clone(), addresses);
         let catalog = CatalogWatch::start(meta.clone());
-        Self { channels, meta, catalog }
+        Self { channels, meta, catalog, late: Arc::default() }
     }
 
     /// The cluster as the sessions of one database see and change it.
     #[must_use]
     pub fn of_database(&self, id: DatabaseId) -> Self {
-        Self { channels: self.channels.clone(), meta: self.meta.of_database(id), catalog: self.catalog.of_database(id) }
+        let (meta, catalog) = (self.meta.of_database(id), self.catalog.of_database(id));
+        Self { channels: self.channels.clone(), meta, catalog, late: Arc::clone(&self.late) }
     }
 
     /// A view with every change that was acknowledged before this call.

@@ -33,6 +33,9 @@ impl Cluster {
         fragment: &dyn Fragment,
         schema: &SchemaRef,
     ) -> Result<ScanStream, Refusal> {
+        if let Some(own) = request.transaction.and_then(|own| own.try_into().ok()) {
+            self.late.wait(own, |chunk| request.chunks.iter().any(|read| read.chunk == chunk.0)).await?;
+        }
         let encoded = |request| fragment.encoded().map(|plan| wire::ScanRequest { plan: plan.to_vec(), ..request });
         let source = match self.local(node) {
             Some(local) => Source::Local(match fragment.object() {

@@ -7,6 +7,8 @@ mod locks;
 
 mod ending;
 mod floor;
+mod single;
+mod turns;
 mod workspace;
 
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence,
     TransactionId, Ts, WIRE_VERSION, wire,
 };
+pub use single::SingleChange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -30,12 +33,12 @@ use tracing::debug;
 pub use workspace::OwnWorkspace;
 
 use self::ending::{abort_all, resolve_all, safer_than_holder};
-use super::Cluster;
 use super::coordinator::{Coordinator, Decide, End, Piece};
 use super::data::SendError;
 use super::open::OpenTransactions;
 use super::split::{CellRows, split};
 use super::view::CatalogView;
+use super::{Cluster, late};
 
 /// Longest time for which a piece or a decision is repeated before the client gets an error.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,6 +70,7 @@ struct Inner {
     cluster: Cluster,
     producer: ProducerId,
     open: OpenTransactions,
+    turns: turns::KeptTurns,
 }
 
 /// Why a transaction is not known to be committed.
@@ -104,6 +108,8 @@ pub struct Transaction {
     core: Coordinator,
     pieces: JoinSet<(ChunkId, Result<wire::WriteResponse, Refusal>)>,
     in_flight: Arc<Semaphore>,
+    /// Whether a piece was sent after its statement was answered.
+    has_late: bool,
     /// The first refusal of a piece. After it the transaction can only be aborted.
     failed: Option<Refusal>,
     /// The decision holder that gets renewals, until it has decided.
@@ -120,7 +126,12 @@ impl Transactions {
     /// `producer` must be new, from [`Command::AllocateProducer`]: each start of a gateway needs its own.
     #[must_use]
     pub fn new(cluster: Cluster, producer: ProducerId) -> Self {
-        let inner = Arc::new(Inner { cluster, producer, open: OpenTransactions::default() });
+        let inner = Arc::new(Inner {
+            cluster,
+            producer,
+            open: OpenTransactions::default(),
+            turns: turns::KeptTurns::default(),
+        });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
         }
@@ -141,6 +152,7 @@ impl Transactions {
             core: Coordinator::default(),
             pieces: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
+            has_late: false,
             failed: None,
             holder: None,
             held: locks::Held::default(),
@@ -259,12 +271,7 @@ impl Transaction {
             let piece = self.core.only(chunk);
             let mut request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
             request.has_locks = self.has_locks_in(chunk);
-            request.mode = Some(self.one_phase().await?);
-            let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
-                self.failed = Some(refusal.clone());
-            })?;
-            self.core.committed_at_once(Ts(response.commit));
-            return Ok(rows);
+            return self.send_in_one_phase(chunk, request).await.map(|()| rows);
         }
         for (chunk, part) in parts {
             let piece = self.core.stage(chunk);
@@ -277,15 +284,22 @@ impl Transaction {
 
     /// Waits until everything sent is durable.
     pub async fn settle(&mut self) -> Result<(), Refusal> {
+        self.join_pieces().await;
+        self.check_failed()
+    }
+
+    async fn join_pieces(&mut self) {
+        if self.has_late {
+            self.inner.cluster.late.hurry(self.id);
+        }
         while let Some(joined) = self.pieces.join_next().await {
             self.note(joined);
         }
-        self.check_failed()
     }
 
     /// Commits. `None`: there was nothing to commit.
     pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
-        if let Err(refusal) = self.settle().await {
+        if let Err(refusal) = self.commit_late_piece().await.and(self.settle().await) {
             let unknown = matches!(refusal, Refusal::OutcomeUnknown(_)) && !self.core.has_writes();
             self.abort().await;
             return Err(if unknown { CommitError::Unknown(refusal) } else { CommitError::Aborted(refusal) });
@@ -381,12 +395,12 @@ impl Transaction {
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
-        self.last_command = self.last_command.max(Some(stamp.command));
-        let permit = self.room_for(&rows).await?;
-        if let Some(holder) = piece.holder.filter(|holder| self.holder != Some(*holder)) {
-            self.holder = Some(holder);
-            self.inner.open.note_holder(self.id.sequence.0, holder);
+        if self.has_late {
+            // A piece may delete the rows of an earlier one without reading them.
+            self.inner.cluster.late.wait(self.id, |chunk| chunk == piece.chunk).await?;
         }
+        let permit = self.room_for(&rows).await?;
+        self.note_piece(piece, stamp);
         let (inner, id, has_locks) = (Arc::clone(&self.inner), self.id, self.has_locks_in(piece.chunk));
         self.pieces.spawn(async move {
             let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
@@ -402,6 +416,14 @@ impl Transaction {
             (piece.chunk, response)
         });
         Ok(())
+    }
+
+    fn note_piece(&mut self, piece: Piece, stamp: StatementStamp) {
+        self.last_command = self.last_command.max(Some(stamp.command));
+        if let Some(holder) = piece.holder.filter(|holder| self.holder != Some(*holder)) {
+            self.holder = Some(holder);
+            self.inner.open.note_holder(self.id.sequence.0, holder);
+        }
     }
 
     async fn room_for(&self, rows: &RecordBatch) -> Result<OwnedSemaphorePermit, Refusal> {
@@ -455,8 +477,9 @@ impl Transaction {
     /// # Errors
     /// After an error the transaction can only be aborted.
     pub async fn undo(&mut self, from: CommandId) -> Result<(), Refusal> {
-        while let Some(joined) = self.pieces.join_next().await {
-            self.note(joined);
+        self.join_pieces().await;
+        if self.has_late && self.inner.cluster.late.has_lost(self.id) {
+            return Err(self.failed.insert(late::lost()).clone());
         }
         if !self.core.is_known() || matches!(self.failed, Some(Refusal::Aborted(_))) {
             return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("a stage may be lost".to_owned())));
@@ -475,6 +498,9 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
+        if self.has_late {
+            self.inner.cluster.late.forget(self.id);
+        }
         if self.ended {
             return;
         }
@@ -551,6 +577,7 @@ impl Inner {
             deleted: None,
             has_locks: false,
             portion: None,
+            lock: None,
         })
     }
 

@@ -227,6 +227,7 @@ impl Lab {
             deleted: None,
             has_locks: false,
             portion: None,
+            lock: None,
         }
     }
 

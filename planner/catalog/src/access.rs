@@ -1,7 +1,7 @@
 //! What a role may do, by one view of the catalog. Every statement is checked here, before it reads or changes
 //! anything.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
@@ -20,7 +20,8 @@ impl StatementCatalog {
     /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
     /// tables.
     pub fn unchecked(&self) -> Self {
-        Self { actor: Arc::new(Actor::superuser()), ..self.clone() }
+        static SUPERUSER: LazyLock<Arc<Actor>> = LazyLock::new(|| Arc::new(Actor::superuser()));
+        Self { actor: Arc::clone(&SUPERUSER), ..self.clone() }
     }
 
     fn is_own_creation(&self, table: &Table) -> bool {

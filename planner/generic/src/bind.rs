@@ -31,6 +31,7 @@ use meridian_planner_logical::functions::is_lasting;
 use meridian_planner_logical::functions::plan_parameter::number_of;
 use meridian_planner_physical::aggregates::rebuilt;
 use meridian_planner_physical::joins::has_joins;
+use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::after_push_down;
 use meridian_planner_physical::rules::push_down::absorbed;
@@ -45,7 +46,10 @@ pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result
     if has_joins(plan) {
         return bound_plan(plan, bindings, false);
     }
-    bound_plan(plan, bindings, true)?.map(|plan| after_push_down(place_as_of_joins(plan)?)).transpose()
+    match bound_plan(plan, bindings, true)? {
+        Some(plan) if !plan.is::<KeyedExec>() => after_push_down(place_as_of_joins(plan)?).map(Some),
+        plan => Ok(plan),
+    }
 }
 
 fn bound_plan(
@@ -63,6 +67,13 @@ fn bound_plan(
             None => return Ok(None),
         }
     }
+    if let [child] = children.as_slice()
+        && pushes
+        && bindings.takes_short_way
+        && let Some(keyed) = keyed(plan, child, &bindings.values)?
+    {
+        return Ok(Some(Arc::new(keyed)));
+    }
     let plan = with_values(plan, &bindings.values)?;
     if let [child] = children.as_slice()
         && pushes
@@ -72,6 +83,23 @@ fn bound_plan(
         return Ok(Some(absorbed));
     }
     over(plan, children).map(Some)
+}
+
+/// The operator and its child as one, if they read a row by its key.
+fn keyed(
+    plan: &Arc<dyn ExecutionPlan>,
+    child: &Arc<dyn ExecutionPlan>,
+    values: &[ScalarValue],
+) -> Result<Option<KeyedExec>> {
+    if let Some(filter) = plan.downcast_ref::<FilterExec>().filter(|filter| KeyedExec::fits(filter, child.as_ref())) {
+        let predicate = bound(filter.predicate(), values, &child.schema())?;
+        return Ok(Some(KeyedExec::new(filter, predicate, Arc::clone(child))));
+    }
+    let Some((projection, keyed)) = plan.downcast_ref::<ProjectionExec>().zip(child.downcast_ref::<KeyedExec>()) else {
+        return Ok(None);
+    };
+    let values = projection.expr().iter().map(|item| bound(&item.expr, values, &child.schema()));
+    Ok(Some(keyed.projected(projection, values.collect::<Result<_>>()?)))
 }
 
 /// The operator with these children, ready for one run.

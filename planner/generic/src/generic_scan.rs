@@ -39,6 +39,8 @@ pub(crate) struct Bindings {
     /// Values of the plan parameters, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
+    /// Whether a row whose key is named may be read by the short way.
+    pub takes_short_way: bool,
 }
 
 /// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the

@@ -7,3 +7,4 @@ mod bound_expressions;
 pub mod generic_scan;
 mod bind;
 pub mod template;
+pub mod key;

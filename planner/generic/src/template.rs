@@ -48,9 +48,11 @@ pub struct Asked<'a> {
     pub base: &'a SessionState,
     /// `None` for a query of a client.
     pub change: Option<OfChange<'a>>,
+    /// Whether a row whose key is named may be read by the short way, which EXPLAIN cannot show.
+    pub takes_short_way: bool,
 }
 
-/// The query of an UPDATE or DELETE, which was printed for its fingerprint.
+/// The query of an INSERT, UPDATE or DELETE, which was printed for its fingerprint.
 #[derive(Clone, Copy)]
 pub struct OfChange<'a> {
     pub tree: &'a ast::Query,
@@ -145,7 +147,7 @@ impl Template {
             plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
-        let bindings = Bindings { values, reader: asked.catalog.reader() };
+        let bindings = Bindings { values, reader: asked.catalog.reader(), takes_short_way: asked.takes_short_way };
         if !self.joined.is_empty() {
             asked.catalog.surveyor.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.surveyor.statistics);

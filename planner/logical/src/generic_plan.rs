@@ -160,7 +160,7 @@ struct Lifted {
 enum What {
     Number(Number),
     Text,
-    /// A text that is cast to this type.
+    /// A text or a whole number that is cast to this type.
     Cast(SqlType),
 }
 
@@ -439,10 +439,12 @@ impl Lift<'_> {
             return ControlFlow::Break(());
         };
         let what = match (&value.value, cast) {
-            (Value::Number(written, _), _) if self.fingerprint.written(index) == written => match Number::of(written) {
-                Some(number) => What::Number(number),
-                None => return ControlFlow::Break(()),
-            },
+            (Value::Number(written, _), cast) if self.fingerprint.written(index) == written => {
+                match Number::of(written) {
+                    Some(number) => cast.map_or(What::Number(number), What::Cast),
+                    None => return ControlFlow::Break(()),
+                }
+            }
             (Value::SingleQuotedString(text), cast) if self.fingerprint.unquoted(index) == text.as_str() => {
                 cast.map_or(What::Text, What::Cast)
             }
@@ -488,12 +490,14 @@ fn is_number(expr: &ast::Expr) -> bool {
     matches!(expr, ast::Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
 }
 
-/// The constant in an operand, and the type of time that it is cast to, if any.
+/// The constant in an operand, and the type that it is cast to, if any. Routines cast the values of their variables.
 fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
-    let time_type = |data_type: &ast::DataType| {
+    use SqlType::{Date, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid};
+    let plain_type = |data_type: &ast::DataType| {
         // A type with a precision rounds the value, so the constant stays part of the plan.
         let sql_type = sql_type(data_type).ok().filter(|_| matches!(modifier(data_type), Ok(None)))?;
-        matches!(sql_type, SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date).then_some(sql_type)
+        matches!(sql_type, Date | Float8 | Int2 | Int4 | Int8 | Text | Timestamp | Timestamptz | Uuid)
+            .then_some(sql_type)
     };
     match expr {
         ast::Expr::Value(value) => match value.value {
@@ -501,12 +505,20 @@ fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
             _ => None,
         },
         ast::Expr::TypedString(typed) if !typed.uses_odbc_syntax => {
-            Some((&typed.value, Some(time_type(&typed.data_type)?)))
+            Some((&typed.value, Some(plain_type(&typed.data_type)?)))
         }
         ast::Expr::Cast { kind: ast::CastKind::Cast | ast::CastKind::DoubleColon, expr, data_type, format: None } => {
             match expr.as_ref() {
                 ast::Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)) => {
-                    Some((value, Some(time_type(data_type)?)))
+                    Some((value, Some(plain_type(data_type)?)))
+                }
+                // Only the digits of a whole number mean the same as a text.
+                ast::Expr::Value(value @ ValueWithSpan { value: Value::Number(digits, false), .. }) => {
+                    let is_whole = digits.bytes().all(|digit| digit.is_ascii_digit());
+                    Some((
+                        value,
+                        Some(plain_type(data_type).filter(|of| is_whole && matches!(of, Int2 | Int4 | Int8))?),
+                    ))
                 }
                 _ => None,
             }

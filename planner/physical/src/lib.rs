@@ -9,6 +9,7 @@ mod gathered;
 pub mod source;
 pub mod statistics;
 pub mod remote_scan;
+pub mod keyed;
 pub mod maintenance;
 pub mod survey;
 pub mod table;

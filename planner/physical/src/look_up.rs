@@ -59,8 +59,10 @@ pub fn rows_like(
     if targets.targets.is_empty() {
         return Ok(None);
     }
+    // A leaf alone returns only the rows at its points.
+    let needs_filter = leaf.points().count() < predicates.len();
     let mut fragment: Arc<dyn ExecutionPlan> = Arc::new(leaf);
-    if !predicates.is_empty() {
+    if needs_filter {
         let condition = reassign_expr_columns(conjunction(predicates), &fragment.schema())?;
         fragment = for_shards(&(Arc::new(FilterExecBuilder::new(condition, fragment).build()?) as _))?;
     }

@@ -3,6 +3,7 @@
 pub(crate) mod copy_condition;
 mod checks;
 mod returning;
+mod kept;
 pub(crate) mod update_delete;
 pub(crate) mod rows;
 pub(crate) mod constraint_checker;

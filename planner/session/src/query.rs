@@ -292,6 +292,7 @@ impl Session {
             catalog: &catalog,
             base: &gateway.base,
             change: None,
+            takes_short_way: self.takes_short_way(&catalog),
         };
         let has_failed = match self.plan_kept(&asked, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
@@ -308,6 +309,11 @@ impl Session {
             gateway.plans.note_failure(fingerprint);
         }
         Ok(planned)
+    }
+
+    /// Whether a kept plan may read a row by its key without DataFusion's operators.
+    pub(crate) fn takes_short_way(&self, catalog: &StatementCatalog) -> bool {
+        catalog.leaves && !self.watched.is_explained
     }
 
     pub(crate) fn keeps_plans(&self) -> bool {

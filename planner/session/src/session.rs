@@ -87,6 +87,8 @@ pub struct Session {
     pub(crate) is_abandoned: bool,
     pub(crate) cursors: Cursors,
     pub(crate) watched: Watched,
+    /// Start of the running statement in microseconds. It lasts over all its attempts.
+    pub(crate) ticket: u64,
     pub(crate) code: Code,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
@@ -141,6 +143,7 @@ impl Session {
             results: Vec::new(),
             cursors: Cursors::default(),
             watched: Watched::default(),
+            ticket: 0,
             actor: Mutex::default(),
         }
     }

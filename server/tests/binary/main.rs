@@ -74,6 +74,7 @@ mod sdk;
 mod security;
 mod sequences;
 mod sessions;
+mod short_statements;
 mod silence;
 mod slow_readers;
 mod snapshots;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use meridian_proto::catalog::Table;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
-use meridian_proto::{ChunkId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, Refusal, wire};
 
 use super::{StatementStamp, Transaction};
 
@@ -128,13 +128,8 @@ impl Transaction {
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
                 request.has_locks = self.has_locks_in(chunk);
-                request.mode = Some(self.one_phase().await?);
                 add_gone(&mut request, part.gone);
-                let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
-                    self.failed = Some(refusal.clone());
-                })?;
-                self.core.committed_at_once(Ts(response.commit));
-                return Ok(());
+                return self.send_in_one_phase(chunk, request).await;
             }
             let piece = self.core.stage(chunk);
             self.start_piece(piece, rows, part.gone, table.schema.version, stamp).await?;

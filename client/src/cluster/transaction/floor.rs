@@ -3,7 +3,7 @@
 //! The floor lies above every snapshot that the transaction has read at, and above every snapshot that others took
 //! before. So no reader finds the commit in a table that it reads later, and none finds a child without its parent.
 
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{ChunkId, Refusal, Ts, wire};
 use tokio::time::Instant;
 
 use super::{Transaction, WRITE_TIMEOUT};
@@ -18,9 +18,17 @@ impl Transaction {
         Ok(())
     }
 
-    /// The mode of a piece that is committed at once, with its floor.
-    pub(super) async fn one_phase(&self) -> Result<wire::write_request::Mode, Refusal> {
+    /// Sends the transaction's only piece, which its chunk commits at once.
+    pub(super) async fn send_in_one_phase(
+        &mut self,
+        chunk: ChunkId,
+        mut request: wire::WriteRequest,
+    ) -> Result<(), Refusal> {
         let (floor, _) = self.inner.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await?;
-        Ok(wire::write_request::Mode::OnePhase(wire::OnePhase { floor: floor.0 }))
+        request.mode = Some(wire::write_request::Mode::OnePhase(wire::OnePhase { floor: floor.0 }));
+        let sent = self.inner.send_piece(self.core.only(chunk), request).await;
+        let response = sent.inspect_err(|refusal| self.failed = Some(refusal.clone()))?;
+        self.core.committed_at_once(Ts(response.commit));
+        Ok(())
     }
 }

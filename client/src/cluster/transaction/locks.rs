@@ -37,6 +37,10 @@ pub struct Lock {
     pub portion: Option<u64>,
     /// Whether the answer is to have a bound of the chunk's times.
     pub wants_time_max: bool,
+    /// Start of the statement in microseconds, by which the writers of a row take turns. 0 takes no turn.
+    pub ticket: u64,
+    /// Hash of the row's key; 0 if it is not known.
+    pub row_key: u64,
 }
 
 /// How long to wait for locks of other transactions.
@@ -98,21 +102,7 @@ impl Transaction {
         let started = Instant::now();
         let all = lock.unchanged.as_ref().is_some_and(|rows| rows.all);
         let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && lock.portion.is_none() && !all;
-        let request = wire::LockRequest {
-            wire_version: WIRE_VERSION,
-            catalog_version: 0,
-            chunk: None,
-            transaction: Some(wire_transaction(self.id)),
-            exclusive: packed(&lock.exclusive),
-            shared: packed(&lock.shared),
-            all,
-            has_locks: self.has_locks_in(chunk),
-            wait_ms: 0,
-            rows: lock.unchanged,
-            snapshot: snapshot.0,
-            portion: lock.portion,
-            wants_time_max: lock.wants_time_max,
-        };
+        let request = self.lock_request(chunk, lock, snapshot);
         self.inner.open.note_locks(self.id.sequence.0, chunk);
         // A request that fails or is canceled may have taken its locks all the same.
         self.held.asked.insert(chunk);
@@ -123,8 +113,9 @@ impl Transaction {
                 LockWait::AtMost(most) => most.saturating_sub(started.elapsed()).min(WAIT_AT_NODE),
                 LockWait::ForEver => WAIT_AT_NODE,
             };
-            let request = wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() };
-            let asked = self.inner.ask_for_lock(chunk, request);
+            let asked = self
+                .inner
+                .ask_for_lock(chunk, wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() });
             let answer = tokio::select! {
                 response = asked => response,
                 () = self.inner.deadlock(self.id) => return Err(refused(DEADLOCK_DETECTED, "deadlock detected")),
@@ -132,6 +123,7 @@ impl Transaction {
             if let Err(lost @ Refusal::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
             }
+            self.inner.turns.note(request.ticket, chunk, matches!(answer, Err(Refusal::Conflict(_))));
             let (response, route) = answer?;
             self.held.nodes.insert(route.node);
             if response.is_locked {
@@ -148,6 +140,26 @@ impl Transaction {
                 }
                 _ => {}
             }
+        }
+    }
+
+    pub(super) fn lock_request(&self, chunk: ChunkId, lock: Lock, snapshot: Ts) -> wire::LockRequest {
+        wire::LockRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: 0,
+            chunk: None,
+            transaction: Some(wire_transaction(self.id)),
+            exclusive: packed(&lock.exclusive),
+            shared: packed(&lock.shared),
+            all: lock.unchanged.as_ref().is_some_and(|rows| rows.all),
+            has_locks: self.has_locks_in(chunk),
+            wait_ms: 0,
+            rows: lock.unchanged,
+            snapshot: snapshot.0,
+            portion: lock.portion,
+            wants_time_max: lock.wants_time_max,
+            ticket: lock.ticket,
+            row_key: lock.row_key,
         }
     }
 
@@ -258,7 +270,7 @@ impl Transaction {
 }
 
 impl Inner {
-    async fn ask_for_lock(
+    pub(super) async fn ask_for_lock(
         &self,
         chunk: ChunkId,
         request: wire::LockRequest,

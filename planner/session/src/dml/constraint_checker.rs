@@ -11,6 +11,7 @@ mod upsert;
 mod keys;
 mod stored;
 mod points;
+mod single;
 
 use std::sync::Arc;
 
@@ -50,6 +51,10 @@ pub(crate) struct ConstraintChecker {
     /// Number with which the next rows are written. Lookups see all rows with lower ones.
     pub command: CommandId,
     pub wait: LockWait,
+    /// The statement's place among the writers of a row; 0 if it is not run again after a conflict.
+    pub ticket: u64,
+    /// Whether a change may be answered before it is stored. A routine could not catch its error then.
+    may_write_late: bool,
     /// Whether other transactions may lock the same rows in shared mode, too.
     pub is_shared: bool,
     pub cancel: CancellationToken,
@@ -92,6 +97,8 @@ impl Session {
             catalog: catalog.unchecked(),
             command,
             wait,
+            ticket: if self.keeps_snapshot() { 0 } else { self.ticket },
+            may_write_late: self.transaction.is_some() && !self.code.is_nested(),
             is_shared: false,
             cancel: cancel.clone(),
             environment: self.environment(),
@@ -164,12 +171,12 @@ impl ConstraintChecker {
         let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, &numbered, version)).await?;
         // All transactions lock chunks in the same order, which avoids most deadlocks.
         parts.sort_by_key(|(chunk, _)| *chunk);
-        // Each question visits a shard, so one lookup is cheaper for several chunks.
-        let (time_min, mut are_newest) = (if parts.len() == 1 { time_min(table, rows) } else { None }, false);
+        let mut are_newest = true;
         for (chunk, part) in parts {
             let numbers = part.column(rows.num_columns()).as_primitive::<UInt32Type>().values();
             let exclusive =
                 hashes.iter().flat_map(|of| numbers.iter().filter_map(|row| Some(of[*row as usize]? as u64))).collect();
+            let time_min = time_min(table, &part).filter(|_| are_newest);
             let lock = Lock { exclusive, wants_time_max: time_min.is_some(), ..Lock::default() };
             let locked = cancellable(&self.cancel, self.writes.request_lock(chunk, lock, Ts(0), self.wait)).await?;
             are_newest = time_min.zip(locked.time_max).is_some_and(|(new, known)| new > known);
@@ -202,7 +209,8 @@ impl ConstraintChecker {
         let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await?;
         parts.sort_by_key(|(chunk, _)| *chunk);
         for (chunk, part) in parts {
-            let mut lock = rows_to_lock(table, &part)?;
+            let ticket = if self.wait == LockWait::No { 0 } else { self.ticket };
+            let mut lock = Lock { ticket, ..rows_to_lock(table, &part)? };
             if self.is_shared {
                 lock.shared = std::mem::take(&mut lock.exclusive);
             }

@@ -1,7 +1,7 @@
 //! A COPY of points, as senders of line protocol and remote write mean them. A bad row is left out, and a row with a
 //! known key is merged into the known one. Without a key, every row is new.
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
@@ -51,6 +51,28 @@ impl Session {
                 Err(_) => {}
             }
             written
+        })
+    }
+
+    /// Locks the keys of points that later COPYs of the open transaction will write. `keys` are the columns of this COPY.
+    pub fn lock_points(&mut self, keys: Vec<ArrayRef>) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            let copy = self.copy.take().ok_or_else(no_copy)?;
+            let (writer, count) = (&copy.writer, keys.first().map_or(0, |key| key.len()));
+            let columns = writer.table.schema.columns.iter().enumerate().map(|(position, column)| {
+                let given = copy.maker.given.iter().position(|given| *given == position);
+                (
+                    &column.name,
+                    given.map_or_else(|| new_null_array(&column.sql_type.arrow(), count), |at| keys[at].clone()),
+                )
+            });
+            let rows = RecordBatch::try_from_iter(columns)?;
+            let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
+            let locked = checker.lock_ahead(&writer.table, &rows).await;
+            self.give_back(checker);
+            self.copy = Some(copy);
+            // The write reports a bad row, and skips it.
+            locked.or_else(|error| if is_about_row(&error) { Ok(()) } else { Err(error) })
         })
     }
 

@@ -26,11 +26,13 @@ use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Upsert, learn_types};
+use super::kept::Kept;
 use super::returning::Written;
 use super::rows::{RowMaker, columns_at, positions, why_generated};
 use super::table_writer::TableWriter;
 use super::values::calls_code;
 use crate::dispatch::Described;
+use crate::plan_cache::OfChange;
 use crate::query::{learn_of, types_of};
 use crate::routines::Write;
 use crate::session::Session;
@@ -152,12 +154,27 @@ impl Session {
         defaults: &[bool],
         parameters: &[ScalarValue],
     ) -> Result<(), SqlError> {
-        let (plan, maker) = {
-            let planning = self.planning(&writer.catalog).with_parameters(parameters);
-            let (planned, given) = plan_of_query(&planning, &writer.table, insert, query, defaults)?;
-            (planning.optimize(planned)?, RowMaker::new(Arc::clone(&writer.table), given, &planning)?)
+        let columns = columns_at(&writer.table, &positions(&writer.table, &insert.columns)?);
+        let kept = OfChange { tree: query, assignment: Assignment::to(Clause::Select, &columns) };
+        let kept = match defaults {
+            [] => Box::pin(self.kept_query(kept, &writer.catalog, parameters, &writer.cancel)).await?,
+            _ => Kept::None,
         };
-        let plan = self.physical(&plan, &writer.cancel).await?;
+        let (plan, given) = if let Kept::Plan(planned) = kept {
+            (planned.plan, given(&writer.table, insert, planned.columns.len(), |_| false)?)
+        } else {
+            let (plan, given) = {
+                let planning = self.planning(&writer.catalog).with_parameters(parameters);
+                let (planned, given) = plan_of_query(&planning, &writer.table, insert, query, defaults)?;
+                (planning.optimize(planned)?, given)
+            };
+            let plan = self.physical(&plan, &writer.cancel).await?;
+            if let Kept::Failed(fingerprint) = kept {
+                self.gateway.plans.note_failure(&fingerprint);
+            }
+            (plan, given)
+        };
+        let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
         let plan = self.watched.note(plan)?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let mut rows = self.start_plan(plan, None, &writer.cancel).await?;

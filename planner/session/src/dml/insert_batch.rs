@@ -17,6 +17,7 @@ use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANC
 use tokio_util::sync::CancellationToken;
 
 use super::insert::given_by_values;
+use super::insert_run::InsertRun;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
 use super::values::calls_code;
@@ -41,6 +42,15 @@ impl Session {
     ) -> BoxFuture<'a, Result<Option<Vec<usize>>, SqlError>> {
         Box::pin(async move {
             let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
+            if let Some(mut run) = self.run_for_batch(insert).await? {
+                run.writer.cancel = cancel;
+                let counts = caught(self.add_batch(&mut run, values, parameters, prepared.parameters.len())).await;
+                self.open_mut()?.inserts_mut().run = Some(run);
+                return match counts {
+                    Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => Ok(None),
+                    counts => counts.map(Some),
+                };
+            }
             self.end_run(false).await?;
             if !self.keeps_snapshot() {
                 self.named = NamedTables::default();
@@ -75,13 +85,24 @@ impl Session {
         let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
         let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
         self.hold(&mut writer, rows).await?;
-        let counts = writer
-            .is_written
-            .chunks(values.rows)
-            .map(|rows| rows.iter().filter(|is_written| **is_written).count())
-            .collect();
+        let counts = counts_of(&writer, values);
         self.finish(writer).await?;
         Ok(Some(counts))
+    }
+
+    /// Checks the rows of a batch, and keeps them with those of the run.
+    async fn add_batch(
+        &mut self,
+        run: &mut InsertRun,
+        values: &Values,
+        parameters: &[ScalarValue],
+        width: usize,
+    ) -> Result<Vec<usize>, SqlError> {
+        let rows = self.rows_of_batch(&run.writer, &run.maker, values, parameters, width).await?;
+        run.held_bytes += rows.get_array_memory_size();
+        self.hold(&mut run.writer, rows).await?;
+        run.writer.rows = 0;
+        Ok(counts_of(&run.writer, values))
     }
 
     async fn rows_of_batch(
@@ -107,6 +128,11 @@ impl Session {
     }
 }
 
+/// The number of rows that each execution of the writer's last batch has written.
+fn counts_of(writer: &TableWriter, values: &Values) -> Vec<usize> {
+    writer.is_written.chunks(values.rows).map(|rows| rows.iter().filter(|is_written| **is_written).count()).collect()
+}
+
 impl Prepared {
     pub fn is_batchable(&self) -> bool {
         batchable(self).is_some()
@@ -114,7 +140,7 @@ impl Prepared {
 }
 
 /// An INSERT that reads no table and returns no rows, and whose executions differ only in their VALUES.
-fn batchable(prepared: &Prepared) -> Option<(&Insert, &Values)> {
+fn batchable(prepared: &Prepared) -> Option<(&Arc<Insert>, &Values)> {
     let Statement::Insert(insert) = &prepared.statement else { return None };
     let InsertSource::Values(values) = &insert.source else { return None };
     let update = insert.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());

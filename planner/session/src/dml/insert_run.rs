@@ -34,12 +34,12 @@ const STATEMENT_ROWS_MAX: usize = 4096;
 
 pub(crate) struct InsertRun {
     first: Arc<Insert>,
-    writer: TableWriter,
-    maker: RowMaker,
+    pub(super) writer: TableWriter,
+    pub(super) maker: RowMaker,
     format: Format,
     /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
     bound: Option<BoundRows>,
-    held_bytes: usize,
+    pub(super) held_bytes: usize,
 }
 
 /// The state of a transaction's latest INSERTs.
@@ -121,7 +121,14 @@ impl Session {
                     return Ok(Some(outcome));
                 }
             }
-            _ => open.inserts_mut().has_inserted = false,
+            Statement::Change(_) => open.inserts_mut().has_inserted = false,
+            _ => {
+                open.inserts_mut().has_inserted = false;
+                // Such a statement may alter or seal a chunk, which would then refuse its late piece.
+                if let Some(writes) = open.writes_mut().as_mut().filter(|writes| writes.has_late_pieces()) {
+                    writes.settle().await?;
+                }
+            }
         }
         if open.inserts().run.is_some() {
             Box::pin(self.end_run(false)).await?;
@@ -170,11 +177,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        if run.held_bytes >= HELD_BYTES_MAX {
-            run.gather()?;
-            Box::pin(self.send_held(&mut run.writer, false)).await?;
-            run.held_bytes = 0;
-        }
+        self.make_room(run).await?;
         if !run.writer.table.generated.is_empty() {
             given_by_values(&run.writer.table, insert, values)?;
         }
@@ -184,6 +187,27 @@ impl Session {
         run.held_bytes += batch.get_array_memory_size();
         self.hold(&mut run.writer, batch).await?;
         self.inserted(&mut run.writer, insert, parameters).await
+    }
+
+    async fn make_room(&mut self, run: &mut InsertRun) -> Result<(), SqlError> {
+        if run.held_bytes >= HELD_BYTES_MAX {
+            run.gather()?;
+            Box::pin(self.send_held(&mut run.writer, false)).await?;
+            run.held_bytes = 0;
+        }
+        Ok(())
+    }
+
+    /// Takes out the run if many executions of this statement can join it at once. The caller must put it back.
+    pub(super) async fn run_for_batch(&mut self, insert: &Arc<Insert>) -> Result<Option<Box<InsertRun>>, SqlError> {
+        let view = self.gateway.cluster.catalog.current();
+        let takes = |run: &mut Box<InsertRun>| {
+            values_for_run(insert).is_some_and(|values| run.fits(insert, values, &view))
+                && run.writer.checks_only_keys()
+                && run.writer.table.generated.is_empty()
+        };
+        let Some(mut run) = self.open_mut()?.inserts_mut().run.take_if(takes) else { return Ok(None) };
+        self.make_room(&mut run).await.map(|()| Some(run))
     }
 
     /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.

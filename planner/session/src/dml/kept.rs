@@ -1,16 +1,14 @@
-//! Cached plans of UPDATE and DELETE. The query for the rows is printed, and then found as a client's query is.
+//! Cached plans of INSERT, UPDATE and DELETE. The query for the rows is printed, and then found as a client's query is.
 
+use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_logical::plan::Assignment;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::fingerprint::Fingerprint;
-use meridian_planner_syntax::statements::update_delete::{Change, has_query};
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::Asked;
-use crate::dml::rows::columns_at;
-use crate::plan_cache::{self, OfChange};
+use crate::plan_cache::{Asked, OfChange};
 use crate::query::PlannedQuery;
 use crate::session::Session;
 use crate::stream::check;
@@ -23,26 +21,29 @@ pub(super) enum Kept {
 }
 
 impl Session {
-    /// The cached plan of a change's query, whose last columns are the new values at the positions `computed`.
-    pub(super) async fn kept_search(
+    /// The cached plan of a query whose values go into the columns of a table.
+    pub(super) async fn kept_query(
         &self,
-        asked: &Asked<'_>,
-        tree: &ast::Query,
-        computed: &[usize],
+        query: OfChange<'_>,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
     ) -> Result<Kept, SqlError> {
-        let Asked { change, ref table, catalog, parameters, cancel } = *asked;
-        // A cached plan must not depend on tables that only this transaction has created or changed.
-        let may_be_kept = self.keeps_plans() && catalog.overlay.is_empty() && reads_only_its_target(change);
-        let Some(fingerprint) = may_be_kept.then(|| fingerprint_of(tree)).flatten() else { return Ok(Kept::None) };
-        let (columns, environment) = (columns_at(table, computed), self.environment());
-        let assignment = Assignment { clause: Clause::Update, columns: &columns, first: table.schema.columns.len() };
-        let asked = plan_cache::Asked {
+        // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
+        let has_user_type =
+            query.assignment.columns.iter().any(|of| of.modifier.is_some_and(|of| of.type_oid().is_some()));
+        let may_be_kept = self.keeps_plans() && catalog.overlay.is_empty() && !has_user_type;
+        let Some(fingerprint) = may_be_kept.then(|| fingerprint_of(query.tree)).flatten() else {
+            return Ok(Kept::None);
+        };
+        let asked = Asked {
             fingerprint: &fingerprint,
             parameters,
-            environment: &environment,
+            environment: &self.environment(),
             catalog,
             base: &self.gateway.base,
-            change: Some(OfChange { tree, assignment }),
+            change: Some(query),
+            takes_short_way: self.takes_short_way(catalog),
         };
         match self.plan_kept(&asked, cancel).await {
             Ok(planned) => Ok(planned.map_or(Kept::None, Kept::Plan)),
@@ -52,11 +53,6 @@ impl Session {
             }
         }
     }
-}
-
-fn reads_only_its_target(change: &Change) -> bool {
-    let mut expressions = change.selection.iter().chain(change.computed().map(|(_, value)| value));
-    change.with.is_none() && change.others.is_empty() && !expressions.any(has_query)
 }
 
 /// `None` for a query with a quote or a backslash in a text, which sqlparser does not always print as it has read it.

@@ -77,6 +77,11 @@ impl TableWriter {
         keys_of(&self.table).next().is_some() || self.referenced.is_some()
     }
 
+    /// Whether a refused batch leaves the writer as it was, so that it can take other rows.
+    pub(crate) fn checks_only_keys(&self) -> bool {
+        self.is_guarded() && self.referenced.is_none() && !self.needs_own_rows()
+    }
+
     /// Whether the next check must find the earlier rows on their data nodes.
     pub(crate) fn needs_own_rows(&self) -> bool {
         let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);

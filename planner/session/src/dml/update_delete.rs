@@ -4,7 +4,6 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod explain;
-mod kept;
 mod pushed;
 
 use std::collections::HashSet;
@@ -28,10 +27,11 @@ use meridian_planner_base::outcome::{Outcome, RowStream};
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::plan::{Assignment, Planned, Planning};
+use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
 use meridian_planner_syntax::statements::returning::Returning;
-use meridian_planner_syntax::statements::update_delete::{Change, STORED, is_default, value_name};
+use meridian_planner_syntax::statements::update_delete::{Change, STORED, has_query, is_default, value_name};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::object::TriggerEvent;
@@ -44,14 +44,15 @@ use meridian_proto::{ColumnId, SqlType};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::kept::Kept;
 use self::pushed::Way;
 use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
+use super::kept::Kept;
 use super::returning::Written;
 use super::rows::{RowMaker, check_updatable, columns_at};
 use super::table_writer::commit_own;
 use crate::ddl::constraints::referring;
 use crate::dispatch::Described;
+use crate::plan_cache::OfChange;
 use crate::query::columns::field_of;
 use crate::query::explain::ChangePlan;
 use crate::query::learn_of;
@@ -170,6 +171,7 @@ impl Session {
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let Asked { change, ref table, catalog, parameters, cancel } = *asked;
         let mut twins = found.spares_twins.then(Twins::default);
+        let is_single = found.query.is::<KeyedExec>() && !self.code.is_firing();
         let mut search = self.start_search(asked, found).await?;
         let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
@@ -196,6 +198,7 @@ impl Session {
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
                 true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
+                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &snapshot, is_all)).await,
                 false => checker.replace(table, &gone, &come, &snapshot, is_all).await,
             };
             own = self.give_back(checker);
@@ -251,7 +254,15 @@ impl Session {
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
         let (query, returning, carried) = queries(change, &table, &planning, is_numbered)?;
-        let kept = Box::pin(self.kept_search(asked, &query, &computed)).await?;
+        let columns = columns_at(&table, &computed);
+        let assignment = Assignment { clause: Clause::Update, columns: &columns, first: table.schema.columns.len() };
+        let kept = match reads_only_its_target(change) {
+            true => {
+                Box::pin(self.kept_query(OfChange { tree: &query, assignment }, asked.catalog, parameters, cancel))
+                    .await?
+            }
+            false => Kept::None,
+        };
         let is_ready = matches!(kept, Kept::Plan(_));
         let (query, written, spares_twins, was_kept) = if let Kept::Plan(planned) = kept {
             (planned.plan, table.schema.arrow(), false, planned.was_kept)
@@ -416,6 +427,11 @@ impl Search {
         self.has_repeated |= is_first.contains(&false);
         Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
     }
+}
+
+fn reads_only_its_target(change: &Change) -> bool {
+    let mut expressions = change.selection.iter().chain(change.computed().map(|(_, value)| value));
+    change.with.is_none() && change.others.is_empty() && !expressions.any(has_query)
 }
 
 /// Whether a volatile function may have a say in which rows the query returns.

@@ -1,10 +1,12 @@
-//! Turns the cells of VALUES into columns. Constants and parameters are read directly; only expressions are planned.
+//! Turns the cells of VALUES into columns. Constants and parameters are read directly; expressions are folded, and
+//! planned only if that fails.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 
 use arrow::array::{ArrayRef, RecordBatch};
+use datafusion::common::DFSchema;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
@@ -19,6 +21,7 @@ use meridian_planner_logical::plan::Assignment;
 use meridian_planner_physical::texts::texts_of;
 use meridian_planner_syntax::routines::calls::calls_any;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_syntax::statements::update_delete::has_query;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
@@ -32,6 +35,9 @@ use crate::stream::cancellable;
 
 /// Maximum number of expressions in VALUES that are evaluated by one plan.
 const CELLS_PER_PLAN: usize = 500;
+
+/// Most expressions that are folded one by one. One plan is cheaper for more.
+const CELLS_FOLDED_MAX: usize = 64;
 
 /// Values of the cells that needed a plan, by row and column.
 type Computed = HashMap<(usize, usize), ScalarValue>;
@@ -79,6 +85,18 @@ impl Session {
     ) -> Result<Computed, SqlError> {
         let plan = {
             let planning = self.planning(&writer.catalog).with_parameters(parameters);
+            // The plan reports the errors. Binding a user's routine prepares its execution, so that is done once.
+            let folded = |(place, column, expr): &((usize, usize), &Column, ast::Expr)| {
+                let is_closed = !has_query(expr) && !calls_any(expr, &|name| writer.catalog.has_routine(name));
+                let to = Assignment::to(Clause::Values, std::slice::from_ref(column));
+                let value = is_closed.then(|| planning.value(expr, &DFSchema::empty(), to).ok())??;
+                Some((*place, planning.folded(value.expr).ok()??))
+            };
+            if let Some(computed) =
+                (cells.len() <= CELLS_FOLDED_MAX).then(|| cells.iter().map(folded).collect()).flatten()
+            {
+                return Ok(computed);
+            }
             let (columns, values): (Vec<_>, Vec<_>) = cells.iter().map(|(_, column, expr)| (*column, expr)).unzip();
             planning.optimize(planning.row(&values, Assignment::to(Clause::Values, &columns))?)?
         };

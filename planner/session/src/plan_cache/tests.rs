@@ -8,6 +8,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::environment;
+use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_physical::joins::{Options, has_joins, prepare};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
@@ -35,6 +36,7 @@ fn asked<'a>(bench: &'a Bench, fingerprint: &'a Fingerprint, parameters: &'a [Sc
         catalog: &bench.catalog,
         base: &bench.base,
         change: None,
+        takes_short_way: true,
     }
 }
 

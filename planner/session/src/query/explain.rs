@@ -77,6 +77,8 @@ pub(crate) struct Watched {
     /// `None` for any other statement.
     plans: Option<Vec<Plan>>,
     first_started: Option<Instant>,
+    /// Whether the statement is under EXPLAIN, with or without ANALYZE.
+    pub is_explained: bool,
 }
 
 impl Watched {
@@ -111,7 +113,8 @@ impl Session {
                 Box::pin(self.explain_locking(options, query, parameters, cancel)).await?
             }
             _ => {
-                self.watched = Watched { plans: options.analyze.then(Vec::new), first_started: None };
+                self.watched =
+                    Watched { plans: options.analyze.then(Vec::new), first_started: None, is_explained: true };
                 let explained = Box::pin(self.explain_write(options, statement, parameters, cancel)).await;
                 self.watched = Watched::default();
                 explained?
@@ -144,7 +147,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Explained, SqlError> {
         let started = Instant::now();
-        let PlannedQuery { mut plan, was_kept, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        self.watched.is_explained = true;
+        let planned = self.plan_or_fill(query, parameters, cancel).await;
+        self.watched.is_explained = false;
+        let PlannedQuery { mut plan, was_kept, .. } = planned?;
         let (planning, mut execution) = (started.elapsed(), None);
         if options.analyze {
             plan = measured(&plan)?;
@@ -166,7 +172,7 @@ impl Session {
         let mut plan = self.plan_by(&catalog, self.environment(), &query.shown, parameters, cancel).await?.plan;
         let (planning, mut execution) = (started.elapsed(), None);
         if options.analyze {
-            self.watched = Watched { plans: Some(Vec::new()), first_started: None };
+            self.watched = Watched { plans: Some(Vec::new()), first_started: None, is_explained: true };
             let locked = self.select_locked(query, parameters, cancel).await;
             plan = self.watched_plans().pop().unwrap_or(plan);
             count_of(locked?).await?;

@@ -9,6 +9,7 @@ use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::CodeStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::roles::RoleStatement;
@@ -53,9 +54,16 @@ impl Session {
         if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }
+        let ticket = clock_us().unsigned_abs();
         match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
-            policy => Box::pin(self.repeat(policy, statement, parameters, cancel)).await,
+            policy => {
+                let outer = std::mem::replace(&mut self.ticket, ticket);
+                let outcome = Box::pin(self.repeat(policy, statement, parameters, cancel)).await;
+                self.gateway.transactions.end_turns(ticket);
+                self.ticket = outer;
+                outcome
+            }
         }
     }
 

@@ -50,6 +50,16 @@ impl Call {
         self.load_halving(table, rows, Some(identity_count)).await
     }
 
+    /// Locks the keys of points before they are loaded in several parts. `keys` has the columns of a key.
+    pub async fn lock_points(&mut self, table: &Name, keys: &RecordBatch) -> Result<(), SqlError> {
+        let target = self.start_load(table, keys.schema_ref()).await?;
+        // The load finds a bad value again, and skips its row.
+        if let Ok(keys) = target.import(keys, &self.session.format()) {
+            cancellable(&self.cancel, self.session.lock_points(keys)).await?;
+        }
+        self.finish_load().await.map(drop)
+    }
+
     /// A piece that fails is halved until the bad row stands alone. Its failure leaves nothing behind.
     async fn load_halving(
         &mut self,

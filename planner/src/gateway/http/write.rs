@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_syntax::name::Name;
+use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::database::MAIN_NAME;
 use meridian_proto::object::ObjectKind;
@@ -152,6 +155,10 @@ async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group
 }
 
 async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> Result<(), SqlError> {
+    // Senders whose groups share points would otherwise lock them in different orders, and deadlock.
+    if let Some(keys) = keys_of_groups(prepared) {
+        call.lock_points(&prepared.name, &keys).await?;
+    }
     let (mut alone, united) = unite(&prepared.groups, prepared.table.as_deref())?;
     let mut suspects = Vec::new();
     for United { group, lines } in united {
@@ -166,6 +173,19 @@ async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> 
         }
     }
     Ok(())
+}
+
+/// The keys of all points of a table; `None` unless there are several groups, and all have the columns of one key.
+fn keys_of_groups(prepared: &Prepared) -> Option<RecordBatch> {
+    let table = prepared.table.as_ref().filter(|_| prepared.groups.len() > 1)?;
+    table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_plain())).find_map(|key| {
+        let keys_of = |group: &Group| {
+            let place = |id: &ColumnId| group.rows.schema_ref().index_of(&table.schema.column(*id)?.name).ok();
+            group.rows.project(&key.columns.iter().map(place).collect::<Option<Vec<_>>>()?).ok()
+        };
+        let parts = prepared.groups.iter().map(keys_of).collect::<Option<Vec<_>>>()?;
+        concat_batches(parts[0].schema_ref(), &parts).ok()
+    })
 }
 
 fn table_now(call: &Call, name: &Name) -> Option<Arc<Table>> {

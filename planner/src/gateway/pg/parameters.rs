@@ -3,6 +3,7 @@
 //! Clients may declare types that only PostgreSQL's catalogs have. Such a value is read as the type with the same
 //! representation.
 
+use arrow::datatypes::DataType;
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, from_binary, from_text};
@@ -13,6 +14,10 @@ use meridian_planner_logical::functions::convert::cast_value;
 use meridian_proto::SqlType;
 use meridian_proto::packed::Packed;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
+use meridian_proto::time::POSTGRES_EPOCH_US;
+
+/// Some 2,000 years from 2000, within which every binary timestamp is valid.
+const PLAIN_US_MAX: u64 = 1 << 56;
 
 /// OID of `oid[]`.
 const OID_ARRAY: u32 = 1028;
@@ -122,6 +127,12 @@ fn plain_value(sql_type: &SqlType, is_binary: bool, bytes: &[u8]) -> Option<Scal
         (SqlType::Int8, true) => i64::from_be_bytes(bytes.try_into().ok()?).into(),
         (SqlType::Float8, true) => {
             Some(f64::from_be_bytes(bytes.try_into().ok()?)).filter(|value| !value.is_nan())?.into()
+        }
+        (SqlType::Timestamptz | SqlType::Timestamp, true) => {
+            // The general way checks the times at the ends of the range, and the infinite ones.
+            let us = Some(i64::from_be_bytes(bytes.try_into().ok()?)).filter(|us| us.unsigned_abs() < PLAIN_US_MAX)?;
+            let DataType::Timestamp(_, zone) = sql_type.arrow() else { return None };
+            ScalarValue::TimestampMicrosecond(Some(us + POSTGRES_EPOCH_US), zone)
         }
         (SqlType::Float8, false) => {
             str::from_utf8(bytes).ok()?.parse::<f64>().ok().filter(|value| value.is_normal())?.into()

@@ -6,6 +6,7 @@ import json
 import os
 import random
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import meridian
 
@@ -135,6 +136,19 @@ class Points(unittest.TestCase):
         self.assert_skipped(write("fired v=4 1", "fired v=-1 2"), 1, 2, "P0001")
         self.assertEqual(rows("SELECT * FROM log ORDER BY v"), [("UPDATE", 2), ("INSERT", 3), ("UPDATE", 4)])
         self.assertEqual(rows("SELECT v FROM fired ORDER BY time"), [(4,), (3,)])
+
+    def test_senders_of_the_same_points_with_other_fields_do_not_deadlock(self):
+        self.assertEqual(write("shared,h=a " + ",".join(f"{field}=0" for field in "abcdefgh") + " 99"), WRITTEN)
+        points = [(host, time) for host in "abcdefgh" for time in range(5)]
+
+        def send(seed):
+            draw = random.Random(seed)
+            lines = [f"shared,h={host} {draw.choice('abcdefgh')}=1 {time}" for host, time in draw.sample(points, 40)]
+            return write(*lines)
+
+        with ThreadPoolExecutor(4) as senders:
+            self.assertEqual(list(senders.map(send, range(16))), [WRITTEN] * 16)
+        self.assertEqual(rows("SELECT count(*) FROM shared"), [(41,)])
 
     def test_a_role_without_update_repeats_points_and_changes_none(self):
         self.assertEqual(write("limited v=1 0"), WRITTEN)

@@ -132,7 +132,10 @@ impl Watch {
         let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
         verdict.error.map_or(Ok(()), Err)?;
         self.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
-        let new = filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?;
+        let new = match verdict.is_new.contains(&false) {
+            true => filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?,
+            false => rows.clone(),
+        };
         Ok(Admitted { written: new.clone(), new, is_written: verdict.is_new })
     }
 
@@ -156,6 +159,12 @@ impl Watch {
 impl ConstraintChecker {
     pub(crate) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
         Watch::new(table, &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog))
+    }
+
+    /// Locks the keys of rows that will be admitted in several parts.
+    pub(crate) async fn lock_ahead(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
+        let Some(watch) = self.watch(table)? else { return Ok(()) };
+        self.lock_keys(table, rows, &watch.hashes(rows)?).await.map(drop)
     }
 
     /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the

@@ -14,6 +14,7 @@ use meridian_fragment::check_allowed;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_physical::heavy::stoppable;
+use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rounds::Rounds;
 use meridian_planner_physical::rules::distribute;
@@ -99,6 +100,9 @@ impl Session {
 
     fn push(&self, asked: &Asked<'_>, found: &SearchPlan) -> Result<Way, SqlError> {
         let table = &asked.table;
+        if found.query.is::<KeyedExec>() {
+            return Ok(Err("the row is read by its key"));
+        }
         if self.code.watches(table.id) {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
@@ -222,7 +226,7 @@ async fn write_portions(
 ) -> Result<(), SqlError> {
     // All transactions lock chunks in the same order, which avoids most deadlocks.
     for portion in portions {
-        let lock = Lock { portion: Some(portion.id), ..Lock::default() };
+        let lock = Lock { portion: Some(portion.id), ticket: checker.ticket, ..Lock::default() };
         cancellable(&checker.cancel, checker.writes.lock(ChunkId(portion.chunk), lock, snapshot.ts, checker.wait))
             .await?;
     }

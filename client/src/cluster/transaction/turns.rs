@@ -1,0 +1,39 @@
+//! The turns that data nodes keep for statements which have met a changed row (R21). A statement that ends without
+//! coming back to the row gives its turn up, so that later writers need not wait for the end of it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use meridian_proto::{ChunkId, WIRE_VERSION, wire};
+use tokio::time::Instant;
+
+use super::{Transactions, wire_transaction};
+
+/// Time after which every node has ended a turn by itself.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
+
+/// Each turn by its statement's ticket and its chunk, with its start.
+#[derive(Default)]
+pub(super) struct KeptTurns(Mutex<Vec<(u64, ChunkId, Instant)>>);
+
+impl KeptTurns {
+    pub fn note(&self, ticket: u64, chunk: ChunkId, is_kept: bool) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.retain(|(of, at, since)| (*of, *at) != (ticket, chunk) && since.elapsed() < FORGOTTEN_AFTER);
+        kept.extend((is_kept && ticket > 0).then(|| (ticket, chunk, Instant::now())));
+    }
+}
+
+impl Transactions {
+    /// Gives up the turns of a statement that has ended, in the background.
+    pub fn end_turns(&self, ticket: u64) {
+        let mut kept = self.inner.turns.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (_, chunk, _) in kept.extract_if(.., |(of, ..)| *of == ticket) {
+            let (inner, asker) = (Arc::clone(&self.inner), self.begin());
+            let transaction = Some(wire_transaction(asker.id));
+            // A request for no locks. If it fails, the turn ends by itself.
+            let request = wire::LockRequest { wire_version: WIRE_VERSION, transaction, ticket, ..Default::default() };
+            tokio::spawn(async move { drop((inner.ask_for_lock(chunk, request).await, asker)) });
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The keys that tell apart the kept plans of one shape: their other constants, and the settings that planning reads.
+
+use arrow::array::Array;
+use datafusion::scalar::ScalarValue;
+use meridian_pgtypes::ByteaOutput;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::generic_plan::Number;
+use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_proto::SqlType;
+
+use crate::template::{Asked, Shape};
+
+/// Maximum size of the key that distinguishes plans of one shape. A statement with larger constants or parameters is
+/// planned each time.
+const KEY_BYTES_MAX: usize = 16 << 10;
+
+/// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
+pub fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
+    let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
+    // The text of a change's query does not tell which columns get its values.
+    let assignment = asked.change.map(|change| change.assignment);
+    key.extend(assignment.map_or([usize::MAX; 2], |of| [of.first, of.columns.len()]).map(usize::to_le_bytes).concat());
+    for column in assignment.into_iter().flat_map(|of| of.columns) {
+        push_text(&mut key, &format!("{:?} {:?}", column.sql_type, column.modifier));
+    }
+    for (index, parameter) in asked.parameters.iter().enumerate() {
+        if !shape.is_generic_parameter(index) {
+            push_value(&mut key, parameter)?;
+        } else if parameter.is_null() {
+            // The plan depends on whether a value is NULL.
+            return None;
+        } else {
+            push_text(&mut key, &parameter.data_type().to_string());
+        }
+    }
+    (key.len() <= KEY_BYTES_MAX).then_some(key)
+}
+
+/// The key of a prepared statement's description, with declared types instead of parameter values.
+pub fn key_of_types(
+    shape: &Shape,
+    fingerprint: &Fingerprint,
+    declared: &[Option<SqlType>],
+    environment: &Environment,
+    catalog: &StatementCatalog,
+) -> Option<Vec<u8>> {
+    let mut key = key_of_constants(shape, fingerprint, environment, catalog)?;
+    for sql_type in declared {
+        push_text(&mut key, &sql_type.as_ref().map(ToString::to_string).unwrap_or_default());
+    }
+    (key.len() <= KEY_BYTES_MAX).then_some(key)
+}
+
+fn key_of_constants(
+    shape: &Shape,
+    fingerprint: &Fingerprint,
+    environment: &Environment,
+    catalog: &StatementCatalog,
+) -> Option<Vec<u8>> {
+    let mut key = Vec::with_capacity(64);
+    key.extend(environment.database_id.0.to_le_bytes());
+    let format = &environment.format;
+    push_text(&mut key, format.time_zone.name());
+    key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
+    key.extend(format.extra_float_digits.to_le_bytes());
+    let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
+    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins];
+    catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
+    key.extend(flags.map(u8::from));
+    for (index, constant) in fingerprint.constants().iter().enumerate() {
+        match (shape.is_generic_constant(index), constant.is_text) {
+            (true, true) => {}
+            (true, false) => match Number::of(fingerprint.written(index))? {
+                Number::Int4 => key.push(1),
+                Number::Int8 => key.push(2),
+                Number::Numeric(precision, scale) => key.extend([3, precision, scale as u8]),
+            },
+            (false, _) => push_text(&mut key, fingerprint.written(index)),
+        }
+    }
+    Some(key)
+}
+
+/// Appends a value to a key. `None` if a text does not identify the value.
+fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
+    push_text(key, &value.data_type().to_string());
+    match value {
+        // Elements are appended one by one. A list's text does not distinguish NULL from an empty element, or one
+        // element with a comma from two.
+        ScalarValue::List(list) if list.is_valid(0) => {
+            let elements = list.value(0);
+            key.push(1);
+            key.extend((elements.len() as u64).to_le_bytes());
+            (0..elements.len()).try_for_each(|row| push_value(key, &ScalarValue::try_from_array(&elements, row).ok()?))
+        }
+        value if value.is_null() => {
+            key.push(0);
+            Some(())
+        }
+        value if value.data_type().is_nested() => None,
+        value => {
+            key.push(1);
+            push_text(key, &format!("{value:?}"));
+            Some(())
+        }
+    }
+}
+
+fn push_text(key: &mut Vec<u8>, text: &str) {
+    key.extend((text.len() as u64).to_le_bytes());
+    key.extend_from_slice(text.as_bytes());
+}

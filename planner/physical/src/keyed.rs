@@ -1,0 +1,102 @@
+//! The short way to a row whose whole key a statement names. Its shard runs only the leaf, and the gateway applies the
+//! filter and the projections of the kept plan. Building DataFusion's operators anew would take longer than the read.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arrow::array::{AsArray, RecordBatch, RecordBatchOptions};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::SchemaRef;
+use datafusion::common::Result;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use futures::{StreamExt, TryStreamExt, future};
+use meridian_fragment::{ChunkScanExec, operator_methods};
+use meridian_proto::constraint::Constraint;
+
+use crate::remote_scan::RemoteScanExec;
+
+type Expression = Arc<dyn PhysicalExpr>;
+
+#[derive(Clone, Debug)]
+pub struct KeyedExec {
+    scan: Arc<dyn ExecutionPlan>,
+    predicate: Expression,
+    /// The projections above the filter, the lowest first.
+    projections: Vec<(Vec<Expression>, SchemaRef)>,
+    properties: Arc<PlanProperties>,
+}
+
+impl KeyedExec {
+    /// Whether a filter over this scan leaves at most one row, which the shard finds by its key.
+    pub fn fits(filter: &FilterExec, scan: &dyn ExecutionPlan) -> bool {
+        let Some(scan) = scan.downcast_ref::<RemoteScanExec>() else { return false };
+        let Some(leaf) = scan.fragment().downcast_ref::<ChunkScanExec>() else { return false };
+        let table = scan.table();
+        let named: Vec<_> = leaf.points().map(|(position, _)| table.schema.columns[position].id).collect();
+        let is_named = |of: &Constraint| {
+            of.key().is_some_and(|key| key.is_plain()) && of.columns.iter().all(|id| named.contains(id))
+        };
+        scan.targets().targets.len() == 1 && filter.fetch() != Some(0) && table.constraints.iter().any(is_named)
+    }
+
+    /// Takes the place of `filter`, with the predicate of one statement.
+    pub fn new(filter: &FilterExec, predicate: Expression, scan: Arc<dyn ExecutionPlan>) -> Self {
+        let read = scan.schema();
+        let column = |at: &usize| Arc::new(Column::new(read.field(*at).name(), *at)) as Expression;
+        let projections = filter.projection().iter().map(|kept| (kept.iter().map(column).collect(), filter.schema()));
+        Self { scan, predicate, projections: projections.collect(), properties: Arc::clone(filter.properties()) }
+    }
+
+    /// Also takes the place of `projection`, with the values of one statement.
+    #[must_use]
+    pub fn projected(&self, projection: &dyn ExecutionPlan, values: Vec<Expression>) -> Self {
+        let mut projected = Self { properties: Arc::clone(projection.properties()), ..self.clone() };
+        projected.projections.push((values, projection.schema()));
+        projected
+    }
+
+    /// `None` if no row passes. Values are computed only for those that do.
+    fn finish(&self, rows: &RecordBatch) -> Result<Option<RecordBatch>> {
+        let passes = self.predicate.evaluate(rows)?.into_array(rows.num_rows())?;
+        let mut rows = filter_record_batch(rows, passes.as_boolean())?;
+        if rows.num_rows() == 0 {
+            return Ok(None);
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+        for (values, schema) in &self.projections {
+            let columns = values.iter().map(|value| value.evaluate(&rows)?.into_array(rows.num_rows()));
+            rows = RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?;
+        }
+        Ok(Some(rows))
+    }
+}
+
+impl DisplayAs for KeyedExec {
+    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.name(), self.predicate)
+    }
+}
+
+impl ExecutionPlan for KeyedExec {
+    operator_methods!(leaf);
+
+    fn name(&self) -> &'static str {
+        "KeyedExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let keyed = self.clone();
+        let rows =
+            self.scan.execute(partition, context)?.try_filter_map(move |rows| future::ready(keyed.finish(&rows)));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows.boxed())))
+    }
+}

@@ -1,0 +1,66 @@
+//! The change of one row that was read by its key. Its locks take one call, which is the write itself if the statement
+//! is its whole transaction. In a longer transaction the statement waits for no disk (R11).
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use meridian_client::cluster::transaction::StatementStamp;
+use meridian_client::cluster::{Lock, SingleChange, rows_to_lock};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::as_referenced;
+
+use super::ConstraintChecker;
+use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
+use crate::stream::cancellable;
+
+impl ConstraintChecker {
+    /// Like [`Self::replace`], for a table without triggers.
+    pub(crate) async fn replace_single(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        is_all: bool,
+    ) -> Result<(), SqlError> {
+        let lock =
+            if gone.num_rows() == 1 && self.replaced.is_none() { self.locks_of(table, gone, come)? } else { None };
+        let Some(lock) = lock else { return self.replace(table, gone, come, snapshot, is_all).await };
+        self.code.note(table, gone, come)?;
+        let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
+        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
+        let change = SingleChange { table, chunk, lock, come, stamp };
+        if is_all && self.writes.change_at_once(&change).await? {
+            return Ok(());
+        }
+        cancellable(&self.cancel, self.writes.lock(chunk, change.lock.clone(), snapshot.ts, self.wait)).await?;
+        if !is_all && self.may_write_late {
+            // The lock may have waited for a schema change. Only this statement could still be repeated.
+            let (.., view) = cancellable(&self.cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
+            if view.has_definitions_of(&snapshot.view) {
+                return Ok(self.writes.change_late(change)?);
+            }
+        }
+        Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
+    }
+
+    /// The locks for a change of one row; `None` if it changes a key. Each key has all dimensions, so the row then
+    /// stays in its chunk.
+    fn locks_of(&self, table: &Table, gone: &RecordBatch, come: &RecordBatch) -> Result<Option<Lock>, SqlError> {
+        let Some(watch) = self.watch(table)? else { return Ok(None) };
+        let keys = watch.hashes(gone)?;
+        if come.num_rows() > 0 && watch.hashes(come)? != keys {
+            return Ok(None);
+        }
+        let mut keys = keys.into_iter().flatten().flatten().peekable();
+        let row_key = keys.peek().map_or(0, |hash| *hash as u64);
+        let mut lock = Lock { ticket: self.ticket, row_key, ..rows_to_lock(table, gone)? };
+        // R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
+        for hash in keys.filter(|_| come.num_rows() == 0) {
+            lock.exclusive.push(hash as u64);
+            lock.exclusive.extend(table.hypertable().is_none().then_some(as_referenced(hash) as u64));
+        }
+        Ok(Some(lock))
+    }
+}
