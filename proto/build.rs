@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/meridian/v1/time_marks.proto",
         "proto/meridian/v1/recovery.proto",
         "proto/meridian/v1/backup.proto",
+        "proto/meridian/v1/usage.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()

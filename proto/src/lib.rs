@@ -7,7 +7,8 @@
 //! their keys. `rows` and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer.
 //! `convert` translates to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
-//! escaped bytes. `numeric` and `packed` hold values as byte strings.
+//! escaped bytes. `numeric` and `packed` hold values as byte strings. `durations` and `usage` add up what nodes count,
+//! and `safety` tells whether a node may be lost.
 
 pub mod bytea;
 pub mod calendar;
@@ -45,6 +46,9 @@ pub mod row_hash;
 pub mod rows;
 pub mod slot;
 pub mod zone;
+pub mod durations;
+pub mod usage;
+pub mod safety;
 
 /// Messages between nodes, generated from `proto/`. The service that receives a message converts it at once; all other
 /// code uses the types of the other modules.

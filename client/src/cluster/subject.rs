@@ -77,7 +77,9 @@ impl Subject {
             | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage")))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
             (Holder::Client, Some(("Meta", "Status" | "Lineage" | "InitCluster" | "Leave" | "Propose")))
-            | (Holder::Client, Some(("Recovery" | "Founder", _))) => self.name == BOOTSTRAP_NAME,
+            | (Holder::Client, Some(("Recovery" | "Founder", _) | ("Usage", "ReadUsage"))) => {
+                self.name == BOOTSTRAP_NAME
+            }
             _ => false,
         };
         self.check(is_allowed, format_args!("call {call}"))

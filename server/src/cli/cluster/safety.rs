@@ -22,8 +22,8 @@ pub fn text(status: &wire::StatusResponse) -> String {
         0 => String::new(),
         count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
     };
-    let (live, all) = voters(status);
-    let access = if has_spare_voter(status) { "yes" } else { "no" };
+    let (live, all) = status.voters();
+    let access = if status.may_lose_access_node() { "yes" } else { "no" };
     format!(
         "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
          {damage}\n\
@@ -42,8 +42,8 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "moves": placement.move_count,
         "balancing_paused": placement.is_balancing_paused,
         "nodes_with_last_copies": last_holders(placement),
-        "may_lose_data_node": placement.last_copies.is_empty() && placement.unavailable == 0 && placement.damaged.is_empty(),
-        "may_lose_access_node": has_spare_voter(status),
+        "may_lose_data_node": placement.may_lose_data_node(),
+        "may_lose_access_node": status.may_lose_access_node(),
     })
 }
 
@@ -51,16 +51,4 @@ fn last_holders(placement: &wire::PlacementStatus) -> Vec<u64> {
     let mut nodes: Vec<u64> = placement.last_copies.keys().copied().collect();
     nodes.sort_unstable();
     nodes
-}
-
-/// Numbers of live voters and of all.
-fn voters(status: &wire::StatusResponse) -> (usize, usize) {
-    let voters: Vec<u64> = status.members.iter().filter(|member| member.voter).map(|member| member.node).collect();
-    let nodes = status.nodes.iter().filter_map(|status| status.node.as_ref());
-    (nodes.filter(|node| voters.contains(&node.id) && node.state() == wire::NodeState::Live).count(), voters.len())
-}
-
-fn has_spare_voter(status: &wire::StatusResponse) -> bool {
-    let (live, all) = voters(status);
-    live > all / 2 + 1
 }
