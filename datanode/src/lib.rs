@@ -37,6 +37,7 @@ mod scan;
 mod seal;
 mod maintenance;
 mod pending_rows;
+mod usage;
 mod service;
 mod outcomes;
 mod endable;

@@ -293,6 +293,10 @@ impl DataNode {
         self.service.status().await
     }
 
+    pub async fn usage(&self) -> wire::DataUsage {
+        self.service.usage().await
+    }
+
     /// Refuses new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
     pub async fn shutdown(self) {
         self.service.drain();

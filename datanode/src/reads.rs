@@ -181,6 +181,7 @@ impl Results {
             match ran {
                 Ran::Done(finished) => {
                     let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    self.service.usage.note_scan(self.call.shard, &self.table, finished.statistics.rows_scanned);
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
                     return Ok(Some(ScanPart::Statistics(wire_statistics(&finished.statistics, elapsed_us))));

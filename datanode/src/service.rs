@@ -32,6 +32,7 @@ use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall, WriteCall,
 };
 use crate::seal::seal;
+use crate::usage::Usage;
 
 /// Bytes of rows that are queued for or being written to one shard's WAL. This is four of the longest messages.
 const WRITE_BYTES_MAX: usize = 256 << 20;
@@ -67,6 +68,7 @@ pub(crate) struct Inner {
     pub(crate) locks: Arc<Locks>,
     pub(crate) pending: PendingRowsStore,
     pub(crate) healer: Arc<Healer>,
+    pub(crate) usage: Usage,
 }
 
 impl Service {
@@ -85,6 +87,7 @@ impl Service {
         let draining = AtomicBool::new(false);
         let (renewals, locks) = (Renewals::default(), Arc::clone(&roles.locks));
         let pending = PendingRowsStore::new(incarnation, roles.shards().len());
+        let usage = Usage::new(cluster.catalog.clone(), roles.shards().len());
         Self(Arc::new(Inner {
             node,
             cluster_id,
@@ -99,6 +102,7 @@ impl Service {
             locks,
             pending,
             healer,
+            usage,
         }))
     }
 
@@ -109,6 +113,10 @@ impl Service {
 
     pub async fn status(&self) -> wire::DataNodeStatusResponse {
         self.0.status().await
+    }
+
+    pub async fn usage(&self) -> wire::DataUsage {
+        self.0.usage.read(self.0.shard_statuses().await.iter())
     }
 }
 
@@ -147,7 +155,12 @@ impl Inner {
             floor::raise(&shard, &write, floor).await?;
             shard.write(write).await
         };
+        let started = Instant::now();
         let written = local.shard.call(Lane::Write, append).await?;
+        self.usage.note_write(local.shard.shard(), &local.table, written.row_count);
+        if !is_stage {
+            self.usage.note_commit(local.shard.shard(), started.elapsed());
+        }
         self.pending.remove(portion);
         // R21: a stage protects the locks only from now on.
         if is_stage && !has_lost_locks && lacks_locks() {
@@ -177,7 +190,11 @@ impl Inner {
             participants: call.participants,
             pieces: call.pieces,
         };
+        let started = Instant::now();
         let decision = local.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
+        if matches!(decision, Decision::Committed(_)) {
+            self.usage.note_commit(local.shard.shard(), started.elapsed());
+        }
         self.locks.end_stage(call.holder.chunk, call.transaction);
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
@@ -342,14 +359,17 @@ impl Inner {
         outcome_of(response.map_err(|error| error.refusal)?).map(heard)
     }
 
-    pub(crate) async fn status(&self) -> wire::DataNodeStatusResponse {
+    async fn shard_statuses(&self) -> Vec<ShardStatus> {
         let asked = self.roles.shards().iter().map(|handle| async move {
             let status = handle.call(Lane::Control, |shard: Shard| async move { Ok(shard.status()) });
-            let status = tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()?;
-            Some(wire_status(handle, &status))
+            tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()
         });
         // A shard that is stopping or does not answer is left out.
-        let shards = join_all(asked).await.into_iter().flatten().collect();
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    pub(crate) async fn status(&self) -> wire::DataNodeStatusResponse {
+        let shards = self.shard_statuses().await.iter().map(wire_status).collect();
         wire::DataNodeStatusResponse {
             node: self.node.0,
             incarnation: self.incarnation.0,
@@ -403,9 +423,9 @@ pub(crate) fn outcome_of(response: wire::OutcomeResponse) -> Result<Outcome, Ref
     })
 }
 
-fn wire_status(handle: &ShardHandle<Shard>, status: &ShardStatus) -> wire::ShardStatus {
+fn wire_status(status: &ShardStatus) -> wire::ShardStatus {
     wire::ShardStatus {
-        shard: u32::from(handle.shard().0),
+        shard: u32::from(status.shard.0),
         chunks: status.chunks,
         segments: status.segments,
         rows: status.rows,

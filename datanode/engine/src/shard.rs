@@ -432,11 +432,13 @@ impl<D: Disk> Shard<D> {
             page_cache: inner.opened.pages.figures(),
             leaf_cache_bytes: inner.leaf_cache.bytes() as u64,
             scan_bytes: inner.scan_budget.bytes() as u64,
+            syncs: *inner.commits.syncs.borrow(),
             ..ShardStatus::default()
         };
         for chunk in chunks.values() {
             let state = chunk.state.borrow();
             let segments = state.segments.iter().map(|segment| &segment.stored);
+            status.lag_records = status.lag_records.max(state.replica.lag_records());
             status.segments += state.segments.len() as u64;
             status.segment_bytes += segments.clone().map(|segment| segment.file_bytes).sum::<u64>();
             status.rows += segments.map(|segment| segment.rows).sum::<u64>();

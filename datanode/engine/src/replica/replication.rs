@@ -62,6 +62,12 @@ impl Replica {
         self.is_outdated || self.peers.proposal.is_some() || (self.role.leads() && is_busy)
     }
 
+    /// Number of records that the slowest peer is not known to hold.
+    #[must_use]
+    pub fn lag_records(&self) -> u64 {
+        if self.role.leads() { self.appended().0.saturating_sub(self.peers.unneeded().0) } else { 0 }
+    }
+
     /// Size of the acknowledged records that are kept for followers.
     #[must_use]
     pub fn retained_bytes(&self) -> usize {

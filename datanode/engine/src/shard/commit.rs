@@ -3,7 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::time::Instant;
 
+use meridian_proto::durations::Durations;
 use meridian_proto::{Lsn, Refusal};
 use tracing::{error, warn};
 
@@ -29,6 +31,8 @@ pub struct CommitQueue<D: Disk> {
     pub mark_wanted: Cell<bool>,
     /// Raised when no log file is ready to follow the active one.
     pub ready_wanted: Signal,
+    /// Times that batches took to be written and synced.
+    pub syncs: RefCell<Durations>,
 }
 
 /// The party that learns whether a record became durable.
@@ -46,6 +50,7 @@ impl<D: Disk> Default for CommitQueue<D> {
             is_marked: Cell::new(false),
             mark_wanted: Cell::new(false),
             ready_wanted: Signal::default(),
+            syncs: RefCell::default(),
         }
     }
 }
@@ -85,7 +90,10 @@ impl<D: Disk> Inner<D> {
             self.give_up(authors, &read_only());
             return Ok(());
         }
-        match self.wal.commit(records).await {
+        let started = Instant::now();
+        let committed = self.wal.commit(records).await;
+        self.commits.syncs.borrow_mut().note(started.elapsed(), 1);
+        match committed {
             Ok(file) => self.report_durable(records, authors, file),
             Err(error) if error.is_disk_full() => {
                 self.note_space(&error);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meridian_proto::durations::Durations;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, ClusterId, NodeId, ShardId, TableId, Ts};
@@ -156,4 +157,8 @@ pub struct ShardStatus {
     pub leaf_cache_bytes: u64,
     /// Bytes of row groups that scans have decoded.
     pub scan_bytes: u64,
+    /// Times that batches of the log took to be written and synced.
+    pub syncs: Durations,
+    /// Most records that another replica lacks of a chunk which the shard leads.
+    pub lag_records: u64,
 }
