@@ -8,6 +8,7 @@ use meridian_proto::{DatabaseId, TransactionId, wire};
 
 use crate::peers::Peers;
 use crate::settings::Settings;
+use crate::usage::Usage;
 
 /// Maximum number of bytes of a statement's text that are stored, as in PostgreSQL.
 const QUERY_BYTES_MAX: usize = 1024;
@@ -20,6 +21,7 @@ pub struct Activity {
     pub peers: Option<Peers>,
     /// Start of this access node.
     pub started_us: i64,
+    pub usage: Arc<Usage>,
 }
 
 /// The connection of a session, as its door offers it to other sessions.
@@ -80,7 +82,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Activity {
     pub fn new(peers: Peers, started_us: i64) -> Self {
-        Self { clients: Mutex::default(), peers: Some(peers), started_us }
+        Self { clients: Mutex::default(), peers: Some(peers), started_us, usage: Arc::default() }
     }
 
     /// Signals a session of this node. Returns whether the session got the signal.

@@ -13,6 +13,8 @@ pub mod supervision;
 pub mod random;
 pub mod settings;
 pub mod peers;
+pub mod statement_text;
+pub mod usage;
 pub mod activity;
 pub mod advisory;
 pub mod waits;

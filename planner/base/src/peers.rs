@@ -1,4 +1,5 @@
-//! Calls to all access nodes about their sessions. The own node is called like the others, through memory.
+//! Calls to all access nodes about their sessions, and to all nodes about their usage. The own node is called like the
+//! others, through memory.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::sessions_client::SessionsClient;
+use meridian_proto::wire::usage_client::UsageClient;
 use meridian_proto::{NodeId, Refusal, wire};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -70,6 +72,32 @@ impl Peers {
         let ask =
             |node: Arc<Node>| async move { self.table_locks(&node, wire::ListTableLocksRequest::default()).await };
         Ok(try_join_all(self.live().into_iter().map(ask)).await?.concat())
+    }
+
+    /// What the nodes have counted; data nodes only if `request` asks for them. Nodes that do not answer are left
+    /// out, since statistics are needed most while something is wrong.
+    pub async fn usage(&self, request: wire::UsageRequest) -> Vec<(Arc<Node>, wire::UsageResponse)> {
+        let (view, mut nodes) = (self.cluster.catalog.current(), self.live());
+        nodes.extend(view.data_nodes().filter(|node| request.with_data && node.state != NodeState::Dead).cloned());
+        let ask = |node: Arc<Node>| async move {
+            // A process with both roles is asked twice, and each answer stands for one of its nodes.
+            let is_data = node.role == NodeRole::Data;
+            let request = wire::UsageRequest { with_data: is_data, ..request };
+            let mut usage = answer(&node, self.usage_client(&node).read_usage(request)).await.ok()?;
+            usage.gateway.take_if(|_| is_data);
+            Some((node, usage))
+        };
+        join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    pub async fn reset_statements(&self, request: wire::ResetStatementsRequest) -> Result<(), Refusal> {
+        let ask =
+            |node: Arc<Node>| async move { answer(&node, self.usage_client(&node).reset_statements(request)).await };
+        try_join_all(self.live().into_iter().map(ask)).await.map(drop)
+    }
+
+    fn usage_client(&self, node: &Node) -> UsageClient<Channel> {
+        UsageClient::new(self.cluster.channels.channel(&node.address)).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The access nodes that do not count as dead.

@@ -1,0 +1,272 @@
+//! The text of a statement apart from its constants, by which statistics tell statements apart. Every execution needs
+//! the id, so it is found in one pass over the bytes, without a parser and without an allocation.
+//!
+//! No constant reaches a normalized text, so such a text holds no password.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+/// Tokens that make up an id. The rest of a longer statement is mostly rows.
+const TOKENS_MAX: usize = 4096;
+const NORMALIZED_BYTES_MAX: usize = 2048;
+/// Length from which a statement is no example. It bounds the memory of an entry.
+pub const EXAMPLE_BYTES_MAX: usize = 8192;
+/// The parameters of FNV-1a, which gives the same ids on all nodes and in all versions.
+const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x100_0000_01b3;
+
+/// The id and the beginning of a prepared statement.
+#[derive(Clone, Debug, Default)]
+pub struct KeptText {
+    pub id: u64,
+    pub start: Arc<str>,
+}
+
+impl KeptText {
+    #[must_use]
+    pub fn new(sql: &str) -> Self {
+        Self { id: id_of(sql), start: sql[..sql.ceil_char_boundary(EXAMPLE_BYTES_MAX)].into() }
+    }
+}
+
+/// A hash that ignores constants, comments, blanks and the case of words. It is never 0.
+#[must_use]
+pub fn id_of(sql: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    let mut hash = FNV_OFFSET;
+    for token in Tokens::new(sql).take(TOKENS_MAX) {
+        let bytes = sql.as_bytes()[token.start..token.end].iter();
+        hash = match token.kind {
+            Kind::Semicolon => continue,
+            Kind::Constant | Kind::Parameter => mix(hash, 1),
+            Kind::Word => mix(bytes.fold(hash, |hash, byte| mix(hash, byte.to_ascii_lowercase())), 0),
+            Kind::Quoted | Kind::Symbol => bytes.fold(hash, |hash, byte| mix(hash, *byte)),
+        };
+    }
+    hash.max(1)
+}
+
+/// The text on one line, with a further parameter for each constant.
+#[must_use]
+pub fn normalized(sql: &str) -> String {
+    let tokens = || Tokens::new(sql).take(TOKENS_MAX).filter(|token| token.kind != Kind::Semicolon);
+    let mut number = tokens().filter_map(|token| token.parameter(sql)).max().unwrap_or(0);
+    let (mut text, mut end) = (String::new(), 0);
+    for token in tokens() {
+        if token.start > end && !text.is_empty() {
+            text.push(' ');
+        }
+        end = token.end;
+        if token.kind == Kind::Constant {
+            number = number.saturating_add(1);
+            // Writing to a string cannot fail.
+            let _ = write!(text, "${number}");
+        } else {
+            text.push_str(&sql[token.start..token.end]);
+        }
+        if text.len() >= NORMALIZED_BYTES_MAX {
+            break;
+        }
+    }
+    text[..text.floor_char_boundary(NORMALIZED_BYTES_MAX)].to_owned()
+}
+
+/// The statement with `literals` in place of its parameters; `None` if it is too long, or may hold a password.
+#[must_use]
+pub fn example(sql: &str, literals: &[String]) -> Option<String> {
+    if sql.len() >= EXAMPLE_BYTES_MAX || sql.to_ascii_lowercase().contains("password") {
+        return None;
+    }
+    let (mut text, mut end) = (String::new(), 0);
+    for token in Tokens::new(sql) {
+        if let Some(number) = token.parameter(sql) {
+            text.push_str(&sql[end..token.start]);
+            text.push_str(literals.get(number.checked_sub(1)?)?);
+            end = token.end;
+        }
+        if text.len() >= EXAMPLE_BYTES_MAX {
+            return None;
+        }
+    }
+    text.push_str(&sql[end..]);
+    Some(text.trim().to_owned())
+}
+
+/// The texts of the `count` statements of a script. Each gets the whole script if its semicolons say otherwise, as
+/// those in the body of a routine do.
+#[must_use]
+pub fn split(sql: &str, count: usize) -> Vec<&str> {
+    let (mut texts, mut start) = (Vec::new(), None);
+    for token in Tokens::new(if count > 1 { sql } else { "" }) {
+        match token.kind {
+            Kind::Semicolon => texts.extend(start.take().map(|start| &sql[start..token.start])),
+            _ => start = start.or(Some(token.start)),
+        }
+    }
+    texts.extend(start.map(|start| &sql[start..]));
+    if texts.len() == count { texts } else { vec![sql; count] }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Word,
+    /// A name in double quotes.
+    Quoted,
+    Constant,
+    Parameter,
+    Semicolon,
+    Symbol,
+}
+
+struct Token {
+    kind: Kind,
+    start: usize,
+    end: usize,
+}
+
+impl Token {
+    fn parameter(&self, sql: &str) -> Option<usize> {
+        if self.kind == Kind::Parameter { sql[self.start + 1..self.end].parse().ok() } else { None }
+    }
+}
+
+/// Reads any text. A string or comment without an end reaches to the end of the text.
+struct Tokens<'a> {
+    bytes: &'a [u8],
+    at: usize,
+    /// Whether a minus here is the sign of a number.
+    follows_operator: bool,
+}
+
+impl Iterator for Tokens<'_> {
+    type Item = Token;
+
+    fn next(&mut self) -> Option<Token> {
+        self.skip_blanks();
+        let start = self.at;
+        let (kind, end) = match self.bytes[start..] {
+            [] => return None,
+            [b';', ..] => (Kind::Semicolon, start + 1),
+            [b'"', ..] => (Kind::Quoted, self.end_of_quoted(start, false)),
+            [b'\'', ..] => (Kind::Constant, self.end_of_quoted(start, false)),
+            [b'e' | b'E', b'\'', ..] => (Kind::Constant, self.end_of_quoted(start + 1, true)),
+            [b'b' | b'B' | b'x' | b'X' | b'n' | b'N', b'\'', ..] => {
+                (Kind::Constant, self.end_of_quoted(start + 1, false))
+            }
+            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (Kind::Constant, self.end_of_number(start)),
+            [b'-', b'0'..=b'9', ..] if self.follows_operator => (Kind::Constant, self.end_of_number(start + 1)),
+            [b'$', b'0'..=b'9', ..] => (Kind::Parameter, self.end_of(start + 1, |byte| byte.is_ascii_digit())),
+            [b'$', ..] => self.end_of_dollars(start).map_or((Kind::Symbol, start + 1), |end| (Kind::Constant, end)),
+            [first, ..] if is_word(first) => (Kind::Word, self.end_of(start, |byte| is_word(byte) || byte == b'$')),
+            _ => (Kind::Symbol, start + 1),
+        };
+        self.at = end;
+        self.follows_operator = kind == Kind::Symbol && !matches!(self.bytes[start], b')' | b']');
+        Some(Token { kind, start, end })
+    }
+}
+
+impl<'a> Tokens<'a> {
+    fn new(sql: &'a str) -> Self {
+        Self { bytes: sql.as_bytes(), at: 0, follows_operator: false }
+    }
+
+    fn skip_blanks(&mut self) {
+        let mut depth = 0_usize;
+        loop {
+            match self.bytes[self.at..] {
+                [b'/', b'*', ..] => (depth, self.at) = (depth + 1, self.at + 2),
+                [b'*', b'/', ..] if depth > 0 => (depth, self.at) = (depth - 1, self.at + 2),
+                [byte, ..] if depth > 0 || byte.is_ascii_whitespace() => self.at += 1,
+                [b'-', b'-', ..] => self.at = self.end_of(self.at, |byte| byte != b'\n'),
+                _ => return,
+            }
+        }
+    }
+
+    fn end_of(&self, start: usize, belongs: impl Fn(u8) -> bool) -> usize {
+        start + self.bytes[start..].iter().take_while(|byte| belongs(**byte)).count()
+    }
+
+    fn end_of_quoted(&self, start: usize, has_escapes: bool) -> usize {
+        let (quote, mut at) = (self.bytes[start], start + 1);
+        loop {
+            match self.bytes[at..] {
+                [] => return at,
+                [b'\\', _, ..] if has_escapes => at += 2,
+                [first, second, ..] if first == quote && second == quote => at += 2,
+                [first, ..] if first == quote => return at + 1,
+                _ => at += 1,
+            }
+        }
+    }
+
+    fn end_of_number(&self, start: usize) -> usize {
+        let end = self.end_of(start, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_'));
+        match self.bytes[end - 1..] {
+            [b'e' | b'E', b'+' | b'-', ..] => self.end_of(end + 1, |byte| byte.is_ascii_digit()),
+            _ => end,
+        }
+    }
+
+    /// The end of a string such as `$tag$...$tag$`; `None` if none begins here.
+    fn end_of_dollars(&self, start: usize) -> Option<usize> {
+        let tag = self.bytes.get(start..=self.end_of(start + 1, is_word)).filter(|tag| tag.ends_with(b"$"))?;
+        let body = start + tag.len();
+        let length = self.bytes[body..].windows(tag.len()).position(|window| window == tag);
+        Some(length.map_or(self.bytes.len(), |length| body + length + tag.len()))
+    }
+}
+
+fn is_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constants_become_further_parameters() {
+        for (sql, expected) in [
+            ("SELECT 1,\n  -2.5e-3 /* a /* b */ */ - 3 -- c\n;", "SELECT $1, $2 - $3"),
+            ("SELECT $2, 'it''s', \"a'1\", t1.ü FROM t1", "SELECT $2, $3, \"a'1\", t1.ü FROM t1"),
+            (r"ALTER ROLE r PASSWORD E'a\'b'", "ALTER ROLE r PASSWORD $1"),
+            ("DO $x$ a $$ b $x$ LANGUAGE a$b", "DO $1 LANGUAGE a$b"),
+            ("SELECT 'no end", "SELECT $1"),
+        ] {
+            assert_eq!(normalized(sql), expected);
+        }
+    }
+
+    #[test]
+    fn ids_follow_words_and_not_constants() {
+        assert_eq!(id_of("select a from t where b=-1"), id_of("SELECT a\nFROM t WHERE b = $1;"));
+        assert_ne!(id_of("SELECT a b"), id_of("SELECT ab"));
+        assert_ne!(id_of("SELECT \"A\""), id_of("SELECT \"a\""));
+    }
+
+    #[test]
+    fn scripts_are_split_at_their_own_semicolons() {
+        assert_eq!(split("SELECT ';';; -- a;\nSELECT 2", 2), ["SELECT ';'", "SELECT 2"]);
+        assert_eq!(split("a; b; c", 2), ["a; b; c", "a; b; c"]);
+    }
+
+    #[test]
+    fn examples_have_values_but_no_passwords() {
+        assert_eq!(example("SELECT $1, '$1'", &["7".to_owned()]).unwrap(), "SELECT 7, '$1'");
+        assert_eq!(example("SELECT $2", &["7".to_owned()]), None);
+        assert_eq!(example("CREATE ROLE r PassWord 'x'", &[]), None);
+    }
+
+    #[test]
+    fn every_cut_of_a_text_can_be_read() {
+        let sql = r#"SELECT é'ü', e'\ü', $ü$ü$ü$, $, $0, 1e+, .5, "ü""" /*ü*/ --ü"#;
+        for (at, _) in sql.char_indices() {
+            for part in [&sql[..at], &sql[at..]] {
+                assert!(id_of(part) > 0 && normalized(part).len() <= 2 * sql.len());
+                assert!(example(part, &[]).is_none_or(|text| text == part.trim()));
+            }
+        }
+    }
+}
