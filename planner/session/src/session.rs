@@ -184,6 +184,12 @@ impl Session {
         }
     }
 
+    /// Whether a transaction is open, be it an implicit one.
+    #[must_use]
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user

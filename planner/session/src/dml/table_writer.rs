@@ -173,6 +173,7 @@ impl Session {
             [batch] => batch.clone(),
             all => concat_batches(all[0].schema_ref(), all)?,
         };
+        self.gateway.activity.usage.note_rows(&writer.table, batch.num_rows() as u64, 0, 0);
         let (writes, stamp) = (self.writes(&mut writer.own), writer.snapshot.stamp());
         if is_last {
             writes.finish_insert(&writer.table, batch, stamp).await?;

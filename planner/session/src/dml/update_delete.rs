@@ -154,7 +154,11 @@ impl Session {
         }
         let plan = self.shown_plan(&mut found, &way, cancel)?;
         let (row_count, returned) = match way {
-            Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?,
+            Ok(pushed) => {
+                let (rows, returned) = Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?;
+                self.gateway.activity.usage.note_change(&asked.table, rows, change.values.as_ref().map_or(0, |_| rows));
+                (rows, returned)
+            }
             Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
         };
         let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });

@@ -103,6 +103,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         written.deleted += gone.num_rows();
         written.inserted += come.num_rows();
+        self.gateway.activity.usage.note_rows(table, come.num_rows() as u64, 0, gone.num_rows() as u64);
         let transactions = self.gateway.transactions.clone();
         let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
         Ok(writes.change(table, &gone, &come, stamp, false).await?)

@@ -323,6 +323,7 @@ impl ConstraintChecker {
             self.check_keys_of_change(&watch, table, gone, come).await?;
         }
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
+        self.gateway.activity.usage.note_change(table, gone.num_rows() as u64, come.num_rows() as u64);
         Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
     }
 
