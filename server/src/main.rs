@@ -1,9 +1,10 @@
 //! The binary `meridian`. `cli` reads the command line and `config` the configuration. `node` runs a node, with `admin`
-//! for its health and metrics. `demo` starts a whole cluster of such processes. `authority` issues certificates.
-//! `import` copies a PostgreSQL database into a cluster.
+//! for its health and metrics. `demo` starts a whole cluster of such processes. `authority` issues certificates, and
+//! `certificates` watches their lives. `import` copies a PostgreSQL database into a cluster.
 
 mod failure;
 mod version;
+mod certificates;
 mod admin;
 mod authority;
 mod config;

@@ -1,6 +1,8 @@
 //! SIGINT, SIGTERM and SIGHUP. The first signal asks for an orderly shutdown. For a node, the second one ends the
-//! process at once.
+//! process at once. SIGHUP counts only on a terminal, and not under `nohup`.
 
+use futures::future::OptionFuture;
+use nix::sys::signal::{SIGHUP, SigHandler};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Failure;
@@ -12,7 +14,7 @@ const EXIT_AT_ONCE: i32 = 130;
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
-    hangup: Signal,
+    hangup: Option<Signal>,
 }
 
 impl Stop {
@@ -22,7 +24,7 @@ impl Stop {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: listen(SignalKind::hangup())?,
+            hangup: stops_at_hangup().then(|| listen(SignalKind::hangup())).transpose()?,
         })
     }
 
@@ -31,7 +33,7 @@ impl Stop {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
-            _ = self.hangup.recv() => {}
+            Some(_) = OptionFuture::from(self.hangup.as_mut().map(Signal::recv)) => {}
         }
     }
 
@@ -42,4 +44,12 @@ impl Stop {
             std::process::exit(EXIT_AT_ONCE);
         });
     }
+}
+
+/// Ignores SIGHUP, and returns whether a handler should take it instead. Without a terminal the signal comes from a
+/// script that means "reload", and a service that stopped at it would not be started again.
+fn stops_at_hangup() -> bool {
+    // SAFETY: ignoring a signal installs no handler, and the former one is not called.
+    let before = unsafe { nix::sys::signal::signal(SIGHUP, SigHandler::SigIgn) };
+    before != Ok(SigHandler::SigIgn) && std::fs::File::open("/dev/tty").is_ok()
 }

@@ -15,6 +15,7 @@ pub mod new_objects;
 mod composites;
 pub mod continuous;
 mod virtual_table;
+mod usage;
 pub mod routines;
 pub mod relation;
 pub mod timescale;

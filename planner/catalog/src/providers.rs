@@ -66,7 +66,7 @@ impl Relations for StatementCatalog {
         match self.resolve(&name) {
             Some(table) if self.is_populated(table.id) => self.provider(&table),
             Some(table) => Some(unpopulated(&table)),
-            None => system::sequence_table(self, &name),
+            None => system::sequence_table(self, &name).or_else(|| system::statements_view(self, &name)),
         }
     }
 

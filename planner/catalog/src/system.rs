@@ -27,6 +27,8 @@ mod policy_rules;
 mod sequence_state;
 mod sessions;
 mod statistics;
+mod counters;
+mod statements;
 mod signals;
 
 mod objects;
@@ -52,6 +54,7 @@ pub use self::extensions::is_optional_extension;
 pub(crate) use self::functions::find as find_function;
 pub(crate) use self::objects::StatementObjects;
 pub(crate) use self::sequence_state::sequence_table;
+pub(crate) use self::statements::statements_view;
 use self::values::batch;
 use crate::statement_catalog::StatementCatalog;
 use crate::virtual_table::VirtualTable;
@@ -74,6 +77,10 @@ pub(crate) fn system_table(
     let catalog = catalog.clone();
     if definition.name == statistics::VIEW {
         let read = move || statistics::read(definition, catalog.clone());
+        return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
+    }
+    if counters::VIEWS.contains(&definition.name) {
+        let read = move || counters::read(definition, catalog.clone());
         return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
     }
     if sessions::VIEWS.contains(&definition.name) {

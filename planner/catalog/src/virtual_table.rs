@@ -149,6 +149,10 @@ pub(crate) fn time(time: TimeUs) -> ScalarValue {
     ScalarValue::TimestampMicrosecond(Some(time.0), Some(Arc::from("UTC")))
 }
 
+pub(crate) fn optional_time(us: Option<i64>) -> ScalarValue {
+    ScalarValue::TimestampMicrosecond(us, Some(Arc::from("UTC")))
+}
+
 pub(crate) fn texts(texts: impl IntoIterator<Item = String>) -> ScalarValue {
     let texts: Vec<_> = texts.into_iter().map(text).collect();
     ScalarValue::List(ScalarValue::new_list_nullable(&texts, &arrow::datatypes::DataType::Utf8))

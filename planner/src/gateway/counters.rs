@@ -1,6 +1,13 @@
 //! Statistics of the gateway since its start, for `/metrics` and status pages. They are never reset.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use meridian_planner_base::error::SqlError;
+
+/// Most classes of errors that are told apart. PostgreSQL has 43, but RAISE can make up others.
+const CLASSES_MAX: usize = 64;
 
 /// A number that many connections change concurrently.
 #[derive(Debug, Default)]
@@ -35,10 +42,27 @@ pub struct Counters {
     pub rows_sent: Counter,
     /// Number of rows written by COPY FROM STDIN.
     pub rows_copied: Counter,
-    /// Number of errors sent to clients.
-    pub errors: Counter,
+    /// Numbers of errors sent to clients, by the class of their SQLSTATE.
+    errors: Mutex<BTreeMap<String, u64>>,
+    /// Numbers of HTTP requests that were stored, that their senders discard, and that their senders repeat.
+    pub ingest_accepted: Counter,
+    pub ingest_rejected: Counter,
+    pub ingest_failed: Counter,
     /// Number of cancel requests that met a running statement.
     pub cancels: Counter,
     pub bytes_received: Counter,
     pub bytes_sent: Counter,
+}
+
+impl Counters {
+    pub fn note_error(&self, error: &SqlError) {
+        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let class = error.sqlstate.get(..2).filter(|class| errors.len() < CLASSES_MAX || errors.contains_key(*class));
+        *errors.entry(class.unwrap_or("other").to_owned()).or_default() += 1;
+    }
+
+    #[must_use]
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }

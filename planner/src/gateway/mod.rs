@@ -1,9 +1,11 @@
 //! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
 //! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `columnar` data.
+//! That port also serves the `console`.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
 pub mod counters;
+mod recording;
 mod jobs;
 pub mod pg;
 pub mod sessions;
@@ -15,12 +17,14 @@ mod call;
 
 mod grpc;
 mod http;
+mod console;
 
 mod port;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_planner_base::usage::Usage;
 use meridian_planner_catalog::long_names::has_name;
 use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::plan_cache::PlanCache;
@@ -69,6 +73,7 @@ impl GatewayOptions {
 pub struct Gateway {
     counters: Arc<Counters>,
     plans: Arc<PlanCache>,
+    usage: Arc<Usage>,
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
     jobs: Option<JoinHandle<()>>,
@@ -83,16 +88,17 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
     let catalog = context.cluster.catalog.clone();
     IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
-    let plans = Arc::clone(&context.plans);
+    let (plans, usage) = (Arc::clone(&context.plans), Arc::clone(&context.activity.usage));
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
     tokio::spawn(closing.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
+    tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
     let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
     let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, drain));
     let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));
-    Gateway { counters, plans, closing, accepting: Some(accepting), jobs: Some(jobs), calls: Some(calls) }
+    Gateway { counters, plans, usage, closing, accepting: Some(accepting), jobs: Some(jobs), calls: Some(calls) }
 }
 
 impl Gateway {
@@ -105,6 +111,11 @@ impl Gateway {
     #[must_use]
     pub fn plans(&self) -> Arc<PlanCache> {
         Arc::clone(&self.plans)
+    }
+
+    #[must_use]
+    pub fn usage(&self) -> Arc<Usage> {
+        Arc::clone(&self.usage)
     }
 
     /// Stops accepting clients, disconnects idle ones, and gives running statements the drain time to end.

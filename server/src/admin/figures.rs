@@ -1,105 +1,133 @@
-//! The figures that the parts of the process count. They are collected when somebody asks for them.
+//! The figures that the parts of the process count. They are collected when somebody asks for them: the admin port,
+//! or an access node through the service `Usage`.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
-use meridian_proto::transfer::LAST_BACKUP;
+use futures::future::OptionFuture;
+use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_datanode::DataNode;
+use meridian_meta::Member;
+use meridian_planner::gateway::Counters;
+use meridian_planner::{PlanCache, PlanCacheFigures, Usage};
 use meridian_proto::wire;
+use meridian_proto::wire::usage_server::{self, UsageServer};
+use tokio::sync::RwLock;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Response, Status};
 
-type Reading = Pin<Box<dyn Future<Output = Figures> + Send>>;
-type Read = Box<dyn Fn(Figures) -> Reading + Send + Sync>;
+use super::process::Process;
+use crate::certificates::now_us;
 
-/// The parts that provide figures, one per role of the process. They are added as the roles start.
-#[derive(Clone, Default)]
-pub struct Sources {
-    access: Arc<OnceLock<Read>>,
-    data: Arc<OnceLock<Read>>,
-    catalog: Arc<OnceLock<Cluster>>,
+/// Longest wait for the meta leader or for the disk. A scrape must succeed when they hang.
+const WAIT: Duration = Duration::from_secs(1);
+
+/// The parts that provide figures. They are added as the roles start.
+#[derive(Clone)]
+pub struct Sources(Arc<Parts>);
+
+struct Parts {
+    process: Arc<Process>,
+    data: Arc<RwLock<Option<DataNode>>>,
+    cluster: OnceLock<Cluster>,
+    access: OnceLock<AccessSource>,
+    /// The leader's last word on the chunks.
+    placement: Mutex<Option<wire::PlacementStatus>>,
+}
+
+pub struct AccessSource {
+    pub member: Arc<RwLock<Option<Member>>>,
+    pub counters: Arc<Counters>,
+    pub plans: Arc<PlanCache>,
+    pub usage: Arc<Usage>,
 }
 
 /// All values of `/metrics`, read at one moment.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Figures {
-    pub connections_open: u64,
-    pub connections_total: u64,
-    pub statements_total: u64,
-    pub errors_total: u64,
-    pub rows_sent_total: u64,
-    pub rows_received_total: u64,
-    pub bytes_sent_total: u64,
-    pub bytes_received_total: u64,
-    pub plan_cache_hits_total: u64,
-    pub plan_cache_misses_total: u64,
-    pub plan_cache_plans: u64,
-    pub plan_cache_bytes: u64,
-    pub catalog_version: u64,
-    pub raft_term: u64,
-    pub raft_applied: u64,
-    pub raft_is_leader: bool,
-    pub raft_is_short_of_space: bool,
-    /// The health of all chunks, on the meta leader only.
-    pub placement: Option<wire::PlacementStatus>,
-    /// Age of the last backup's snapshot, on access nodes only.
-    pub backup_age: Option<Duration>,
-    pub shards: Vec<ShardFigures>,
+    pub usage: wire::UsageResponse,
+    pub catalog: Option<Arc<CatalogView>>,
+    pub access: Option<AccessFigures>,
+    pub shards: Vec<wire::ShardStatus>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct ShardFigures {
-    pub shard: u32,
-    pub chunks: u64,
-    pub segments: u64,
-    pub rows: u64,
-    pub memtable_bytes: u64,
-    pub segment_bytes: u64,
-    pub wal_bytes: u64,
-    pub footer_bytes: u64,
-    pub page_cache_bytes: u64,
-    pub page_cache_hits: u64,
-    pub page_cache_misses: u64,
-    pub leaf_cache_bytes: u64,
-    pub scan_bytes: u64,
-    pub page_read_ahead: u64,
+pub struct AccessFigures {
+    pub counters: Arc<Counters>,
+    pub plans: PlanCacheFigures,
+    pub member: wire::StatusResponse,
+    pub is_short_of_space: bool,
+    /// The health of all chunks. It stays as it was while there is no leader, so that its alerts do not fall silent.
+    pub placement: Option<wire::PlacementStatus>,
 }
 
 impl Sources {
-    /// Sets the source of the access node's figures. `read` adds them to those that it is given.
-    pub fn set_access<F>(&self, read: impl Fn(Figures) -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = Figures> + Send + 'static,
-    {
-        // A role starts only once, so a second source would be the same.
-        let _ = self.access.set(Box::new(move |figures| Box::pin(read(figures))));
+    pub fn new(process: Process, data: Arc<RwLock<Option<DataNode>>>) -> Self {
+        let (cluster, access, placement) = Default::default();
+        Self(Arc::new(Parts { process: Arc::new(process), data, cluster, access, placement }))
     }
 
-    /// Sets the source of the data node's figures. `read` adds them to those that it is given.
-    pub fn set_data<F>(&self, read: impl Fn(Figures) -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = Figures> + Send + 'static,
-    {
-        let _ = self.data.set(Box::new(move |figures| Box::pin(read(figures))));
+    pub fn set_access(&self, access: AccessSource) {
+        self.0.access.get_or_init(|| access);
     }
 
-    /// Sets the source of the figures that an access node finds in the catalog.
-    pub fn set_catalog(&self, cluster: Cluster) {
-        let _ = self.catalog.set(cluster);
+    pub fn set_cluster(&self, cluster: Cluster) {
+        self.0.cluster.get_or_init(|| cluster);
     }
 
-    fn backup_age(&self) -> Option<Duration> {
-        let us = self.catalog.get()?.catalog.current().setting(LAST_BACKUP)?.parse().ok()?;
-        Some((SystemTime::UNIX_EPOCH + Duration::from_micros(us)).elapsed().unwrap_or_default())
+    pub fn service(&self) -> UsageServer<Self> {
+        UsageServer::new(self.clone())
     }
 
     pub async fn figures(&self) -> Figures {
-        let mut figures = Figures { backup_age: self.backup_age(), ..Figures::default() };
-        for source in [&self.access, &self.data] {
-            if let Some(read) = source.get() {
-                figures = read(figures).await;
-            }
+        let shards = async {
+            let data = self.0.data.read().await;
+            OptionFuture::from(data.as_ref().map(DataNode::status)).await.unwrap_or_default().shards
+        };
+        let usage = self.usage(wire::UsageRequest { with_data: true, ..wire::UsageRequest::default() });
+        let (usage, access, shards) = tokio::join!(usage, self.access_figures(), shards);
+        Figures { usage, catalog: self.0.cluster.get().map(|cluster| cluster.catalog.current()), access, shards }
+    }
+
+    async fn usage(&self, request: wire::UsageRequest) -> wire::UsageResponse {
+        let process = Arc::clone(&self.0.process);
+        let process = timeout(WAIT, spawn_blocking(move || process.usage())).await.ok().and_then(Result::ok);
+        let data = self.0.data.read().await;
+        let data = OptionFuture::from(data.as_ref().filter(|_| request.with_data).map(DataNode::usage)).await;
+        wire::UsageResponse { process, gateway: self.0.access.get().map(|access| access.usage.read(&request)), data }
+    }
+
+    async fn access_figures(&self) -> Option<AccessFigures> {
+        let source = self.0.access.get()?;
+        let (member, is_short_of_space, mut newest) = {
+            let member = source.member.read().await;
+            let member = member.as_ref()?;
+            (member.status().await, member.is_short_of_space(), member.placement_status().await)
+        };
+        if newest.is_none() {
+            let status = self.0.cluster.get()?.meta.placement_status(Instant::now() + WAIT).await;
+            newest = status.ok().and_then(|status| status.placement);
         }
-        figures
+        let mut placement = self.0.placement.lock().unwrap_or_else(PoisonError::into_inner);
+        *placement = newest.or(placement.take());
+        let (counters, plans) = (Arc::clone(&source.counters), source.plans.figures());
+        Some(AccessFigures { counters, plans, member, is_short_of_space, placement: placement.clone() })
+    }
+}
+
+#[tonic::async_trait]
+impl usage_server::Usage for Sources {
+    async fn read_usage(&self, request: Request<wire::UsageRequest>) -> Result<Response<wire::UsageResponse>, Status> {
+        Ok(Response::new(self.usage(request.into_inner()).await))
+    }
+
+    async fn reset_statements(
+        &self,
+        request: Request<wire::ResetStatementsRequest>,
+    ) -> Result<Response<wire::ResetStatementsResponse>, Status> {
+        if let Some(access) = self.0.access.get() {
+            access.usage.reset_statements(request.get_ref(), now_us());
+        }
+        Ok(Response::new(wire::ResetStatementsResponse {}))
     }
 }

@@ -1,43 +1,53 @@
-//! Figures in Prometheus' text form.
+//! Figures in Prometheus' text form. A node has only the metrics of its roles.
 
-use meridian_proto::wire;
-use nix::unistd::{SysconfVar, sysconf};
-use prometheus::{
-    Encoder, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
-};
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::NodeState;
+use meridian_proto::durations::{BOUNDS_US, Durations};
+use meridian_proto::transfer::LAST_BACKUP;
+use meridian_proto::wire::{self, TableUsage};
+use prometheus::TextEncoder;
+use prometheus::proto::MetricType::{COUNTER, GAUGE, HISTOGRAM};
+use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
-use super::figures::{Figures, ShardFigures};
+use super::figures::{AccessFigures, Figures};
+use super::process::Resources;
+use crate::certificates::now_us;
 use crate::version::Version;
 
 /// Content type of Prometheus' text format, version 0.0.4.
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 
-type Metric = (&'static str, &'static str, fn(&Figures) -> u64);
-type PlacementMetric = (&'static str, &'static str, fn(&wire::PlacementStatus) -> u64);
-type ShardMetric = (&'static str, &'static str, fn(&ShardFigures) -> u64);
+/// The classes of SQLSTATEs that are listed from the start. `increase` would miss the first error of a new series.
+const USUAL_CLASSES: [&str; 10] = ["08", "22", "23", "28", "40", "42", "53", "57", "58", "XX"];
 
-const COUNTERS: &[Metric] = &[
-    ("meridian_sql_connections_total", "SQL connections accepted.", |f| f.connections_total),
-    ("meridian_sql_statements_total", "SQL statements begun.", |f| f.statements_total),
-    ("meridian_sql_errors_total", "SQL statements that ended in an error.", |f| f.errors_total),
-    ("meridian_sql_rows_sent_total", "Rows sent to SQL clients.", |f| f.rows_sent_total),
-    ("meridian_sql_rows_received_total", "Rows taken from SQL clients by COPY.", |f| f.rows_received_total),
-    ("meridian_sql_sent_bytes_total", "Bytes sent to SQL clients.", |f| f.bytes_sent_total),
-    ("meridian_sql_received_bytes_total", "Bytes received from SQL clients.", |f| f.bytes_received_total),
-    ("meridian_plan_cache_hits_total", "Queries that used a kept plan.", |f| f.plan_cache_hits_total),
-    ("meridian_plan_cache_misses_total", "Queries that were planned for want of one.", |f| f.plan_cache_misses_total),
+type AccessMetric = (&'static str, &'static str, fn(&AccessFigures) -> u64);
+type PlacementMetric = (&'static str, &'static str, fn(&wire::PlacementStatus) -> u64);
+type ShardMetric = (&'static str, &'static str, fn(&wire::ShardStatus) -> u64);
+type Labels = Vec<(&'static str, String)>;
+
+const ACCESS_COUNTERS: &[AccessMetric] = &[
+    ("meridian_sql_connections_total", "SQL connections accepted.", |f| f.counters.connections.get()),
+    ("meridian_sql_connections_refused_total", "SQL connections refused.", |f| f.counters.connections_refused.get()),
+    ("meridian_sql_statements_total", "SQL statements begun.", |f| f.counters.statements.get()),
+    ("meridian_sql_rows_sent_total", "Rows sent to SQL clients.", |f| f.counters.rows_sent.get()),
+    ("meridian_sql_rows_received_total", "Rows taken from SQL clients by COPY.", |f| f.counters.rows_copied.get()),
+    ("meridian_sql_sent_bytes_total", "Bytes sent to SQL clients.", |f| f.counters.bytes_sent.get()),
+    ("meridian_sql_received_bytes_total", "Bytes received from SQL clients.", |f| f.counters.bytes_received.get()),
+    ("meridian_plan_cache_hits_total", "Queries that used a kept plan.", |f| f.plans.hits),
+    ("meridian_plan_cache_misses_total", "Queries that were planned for want of one.", |f| f.plans.misses),
 ];
 
-const GAUGES: &[Metric] = &[
-    ("meridian_sql_connections", "SQL connections open.", |f| f.connections_open),
-    ("meridian_plan_cache_plans", "Plans that are kept.", |f| f.plan_cache_plans),
-    ("meridian_plan_cache_bytes", "Memory of kept plans, estimated.", |f| f.plan_cache_bytes),
-    ("meridian_catalog_version", "Version of the catalog that this node knows.", |f| f.catalog_version),
-    ("meridian_raft_term", "Term of the meta group.", |f| f.raft_term),
-    ("meridian_raft_applied_index", "Last entry of the meta group applied here.", |f| f.raft_applied),
-    ("meridian_raft_is_leader", "1 if this node leads the meta group.", |f| u64::from(f.raft_is_leader)),
+const ACCESS_GAUGES: &[AccessMetric] = &[
+    ("meridian_sql_connections", "SQL connections open.", |f| f.counters.connections_open.get()),
+    ("meridian_plan_cache_plans", "Plans that are kept.", |f| f.plans.templates),
+    ("meridian_plan_cache_bytes", "Memory of kept plans, estimated.", |f| f.plans.bytes),
+    ("meridian_raft_term", "Term of the meta group.", |f| f.member.term),
+    ("meridian_raft_applied_index", "Last entry of the meta group applied here.", |f| f.member.applied),
+    ("meridian_raft_is_leader", "1 if this node leads the meta group.", |f| {
+        u64::from(f.member.leader != 0 && f.member.leader == f.member.node)
+    }),
     ("meridian_raft_is_short_of_space", "1 if the disk of this node's part of the meta group is full.", |f| {
-        u64::from(f.raft_is_short_of_space)
+        u64::from(f.is_short_of_space)
     }),
 ];
 
@@ -69,107 +79,193 @@ const SHARD_COUNTERS: &[ShardMetric] = &[
     }),
 ];
 
+#[derive(Default)]
+struct Families(Vec<MetricFamily>);
+
 /// The complete response of `/metrics`.
-pub fn render(figures: &Figures) -> prometheus::Result<String> {
-    let registry = Registry::new();
-    add_build(&registry)?;
-    add_process(&registry)?;
-    for (name, help, value) in COUNTERS {
-        let counter = IntCounter::new(*name, *help)?;
-        counter.inc_by(value(figures));
-        registry.register(Box::new(counter))?;
-    }
-    for (name, help, value) in GAUGES {
-        add_gauge(&registry, name, help, value(figures))?;
-    }
-    if let Some(age) = figures.backup_age {
-        add_gauge(&registry, "meridian_backup_age_seconds", "Age of the state in the last backup.", age.as_secs())?;
-    }
-    if let Some(placement) = &figures.placement {
-        for (name, help, value) in PLACEMENT_GAUGES {
-            add_gauge(&registry, name, help, value(placement))?;
+pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus::Result<String> {
+    let mut all = Families::default();
+    let version = vec![("version", Version::current().number.to_owned())];
+    all.labelled(GAUGE, "meridian_build_info", "What this binary is; always 1.", [(version, 1)]);
+    all.gauge(
+        "meridian_has_quorum",
+        "1 if this node reaches a meta leader with a quorum.",
+        u8::from(has_quorum).into(),
+    );
+    all.gauge("meridian_is_ready", "1 if /health/ready would answer 200.", u8::from(is_ready).into());
+    figures.usage.process.iter().for_each(|process| all.add_process(process));
+    figures.usage.gateway.iter().for_each(|gateway| all.add_gateway(gateway));
+    figures.usage.data.iter().for_each(|data| all.add_data(data, &figures.shards));
+    if let Some(catalog) = &figures.catalog {
+        all.gauge(
+            "meridian_catalog_version",
+            "Version of the catalog that this node knows.",
+            catalog.version().0 as f64,
+        );
+        if let Some(access) = &figures.access {
+            all.add_access(access);
+            all.add_catalog(catalog);
         }
     }
-    for (name, help, value) in SHARD_GAUGES {
-        let gauge = IntGaugeVec::new(Opts::new(*name, *help), &["shard"])?;
-        for shard in &figures.shards {
-            gauge.with_label_values(&[shard.shard.to_string()]).set(as_gauge(value(shard)));
+    TextEncoder::new().encode_to_string(&all.0)
+}
+
+impl Families {
+    fn add_process(&mut self, process: &wire::ProcessUsage) {
+        self.counter("process_cpu_seconds_total", "User and system CPU time.", process.cpu_us as f64 / 1e6);
+        self.gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes as f64);
+        self.gauge("process_start_time_seconds", "Start of the process, since 1970.", process.started_us as f64 / 1e6);
+        if let (Some(resources), Ok(files)) = (Resources::read(), std::fs::read_dir("/proc/self/fd")) {
+            self.gauge("process_threads", "Threads.", resources.threads as f64);
+            self.gauge("process_open_fds", "Open files and sockets.", files.count() as f64);
         }
-        registry.register(Box::new(gauge))?;
+        self.gauge("meridian_disk_free_bytes", "Free space for the node's folder.", process.disk_free_bytes as f64);
+        self.gauge("meridian_disk_size_bytes", "Size of the disk of the node's folder.", process.disk_bytes as f64);
+        let ends = process.certificate_ends_us.iter();
+        let ends = ends.map(|(purpose, us)| (vec![("certificate", purpose.clone())], us.unsigned_abs() / 1_000_000));
+        self.labelled(
+            GAUGE,
+            "meridian_certificate_expiry_timestamp_seconds",
+            "End of a certificate, since 1970.",
+            ends,
+        );
     }
-    for (name, help, value) in SHARD_COUNTERS {
-        let counter = IntCounterVec::new(Opts::new(*name, *help), &["shard"])?;
-        for shard in &figures.shards {
-            counter.with_label_values(&[shard.shard.to_string()]).inc_by(value(shard));
+
+    fn add_gateway(&mut self, gateway: &wire::GatewayUsage) {
+        self.histogram("meridian_sql_statement_duration_seconds", "Time of statements.", gateway.durations.as_ref());
+        let rows = TableUsage::sum(&gateway.tables);
+        let rows = by("change", [("insert", rows.inserted), ("update", rows.updated), ("delete", rows.deleted)]);
+        self.labelled(COUNTER, "meridian_sql_rows_changed_total", "Rows that statements have changed.", rows);
+    }
+
+    fn add_access(&mut self, access: &AccessFigures) {
+        ACCESS_COUNTERS.iter().for_each(|(name, help, value)| self.counter(name, help, value(access) as f64));
+        ACCESS_GAUGES.iter().for_each(|(name, help, value)| self.gauge(name, help, value(access) as f64));
+        if let Some(placement) = &access.placement {
+            PLACEMENT_GAUGES.iter().for_each(|(name, help, value)| self.gauge(name, help, value(placement) as f64));
         }
-        registry.register(Box::new(counter))?;
+        let (counters, mut errors) = (&access.counters, access.counters.errors());
+        for class in USUAL_CLASSES {
+            errors.entry(class.to_owned()).or_default();
+        }
+        let errors = by("class", errors);
+        self.labelled(COUNTER, "meridian_sql_errors_total", "Errors sent to clients, by SQLSTATE class.", errors);
+        let results =
+            [&counters.ingest_accepted, &counters.ingest_rejected, &counters.ingest_failed].map(|of| of.get());
+        let results = by("result", ["accepted", "rejected", "failed"].into_iter().zip(results));
+        self.labelled(COUNTER, "meridian_ingest_requests_total", "HTTP requests with points.", results);
     }
-    let mut text = Vec::new();
-    TextEncoder::new().encode(&registry.gather(), &mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
 
-fn add_build(registry: &Registry) -> prometheus::Result<()> {
-    let build = GaugeVec::new(Opts::new("meridian_build_info", "What this binary is; always 1."), &["version"])?;
-    build.with_label_values(&[Version::current().number]).set(1.0);
-    registry.register(Box::new(build))
-}
-
-fn add_gauge(registry: &Registry, name: &str, help: &str, value: u64) -> prometheus::Result<()> {
-    let gauge = IntGauge::new(name, help)?;
-    gauge.set(as_gauge(value));
-    registry.register(Box::new(gauge))
-}
-
-/// Adds the usual process metrics under their usual names, as far as /proc provides them.
-fn add_process(registry: &Registry) -> prometheus::Result<()> {
-    let Some(process) = Process::read() else { return Ok(()) };
-    let cpu = Gauge::new("process_cpu_seconds_total", "User and system CPU time.")?;
-    cpu.set(process.cpu_seconds);
-    registry.register(Box::new(cpu))?;
-    add_gauge(registry, "process_resident_memory_bytes", "Resident memory.", process.resident_bytes)?;
-    add_gauge(registry, "process_threads", "Threads.", process.threads)?;
-    add_gauge(registry, "process_open_fds", "Open files and sockets.", process.open_files)
-}
-
-struct Process {
-    cpu_seconds: f64,
-    resident_bytes: u64,
-    threads: u64,
-    open_files: u64,
-}
-
-impl Process {
-    /// Reads `/proc/self/stat` (proc(5)); `None` if it does not exist.
-    fn read() -> Option<Self> {
-        let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-        // The second field is the name in parentheses and may hold spaces.
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-        let (ticks, page) = (sysconf(SysconfVar::CLK_TCK).ok()??, sysconf(SysconfVar::PAGE_SIZE).ok()??);
-        Some(Self {
-            cpu_seconds: (field(14)? + field(15)?) as f64 / ticks as f64,
-            resident_bytes: field(24)? * u64::try_from(page).ok()?,
-            threads: field(20)?,
-            open_files: std::fs::read_dir("/proc/self/fd").ok()?.count() as u64,
-        })
-    }
-}
-
-fn as_gauge(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn figures_are_rendered_by_name_and_shard() {
-        let shards = vec![ShardFigures { shard: 1, rows: 42, ..ShardFigures::default() }];
-        let text = render(&Figures { catalog_version: 7, shards, ..Figures::default() }).unwrap();
-        for line in ["meridian_catalog_version 7", "meridian_shard_rows{shard=\"1\"} 42", "process_threads"] {
-            assert!(text.contains(line), "{line} is missing in\n{text}");
+    fn add_catalog(&mut self, catalog: &CatalogView) {
+        let nodes = catalog.nodes().map(|node| {
+            let labels = vec![
+                ("node", node.name.clone()),
+                ("node_id", node.id.to_string()),
+                ("role", node.role.name().to_owned()),
+            ];
+            (labels, u64::from(node.state != NodeState::Dead))
+        });
+        self.labelled(GAUGE, "meridian_node_up", "1 unless the catalog counts the node as down.", nodes);
+        let runs = by("job_id", catalog.jobs().map(|job| (job.id, job.history.runs)));
+        self.labelled(COUNTER, "meridian_job_runs_total", "Runs of a job that have begun.", runs);
+        let failures = by("job_id", catalog.jobs().map(|job| (job.id, job.history.failures_in_a_row.into())));
+        self.labelled(GAUGE, "meridian_job_consecutive_failures", "Failed runs since a job's last success.", failures);
+        if let Some(us) = catalog.setting(LAST_BACKUP).and_then(|us| us.parse::<i64>().ok()) {
+            let age_s = (now_us() - us).max(0) / 1_000_000;
+            self.gauge("meridian_backup_age_seconds", "Age of the state in the last backup.", age_s as f64);
         }
     }
+
+    fn add_data(&mut self, data: &wire::DataUsage, shards: &[wire::ShardStatus]) {
+        let rows = TableUsage::sum(&data.tables);
+        self.counter(
+            "meridian_rows_written_total",
+            "Rows written to chunks that the node leads.",
+            rows.rows_written as f64,
+        );
+        self.counter("meridian_rows_read_total", "Rows that scans have read.", rows.rows_read as f64);
+        self.histogram(
+            "meridian_commit_duration_seconds",
+            "Time until all copies hold a commit.",
+            data.commits.as_ref(),
+        );
+        self.histogram("meridian_wal_sync_duration_seconds", "Time to write and sync the log.", data.syncs.as_ref());
+        self.gauge("meridian_replication_lag_records", "Most records that a copy lacks.", data.lag_records as f64);
+        for (kind, metrics) in [(GAUGE, SHARD_GAUGES), (COUNTER, SHARD_COUNTERS)] {
+            for (name, help, value) in metrics {
+                self.labelled(kind, name, help, by("shard", shards.iter().map(|of| (of.shard, value(of)))));
+            }
+        }
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: f64) {
+        self.add(GAUGE, name, help, vec![sample(GAUGE, Vec::new(), value)]);
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: f64) {
+        self.add(COUNTER, name, help, vec![sample(COUNTER, Vec::new(), value)]);
+    }
+
+    fn labelled(&mut self, kind: MetricType, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, u64)>) {
+        self.add(
+            kind,
+            name,
+            help,
+            values.into_iter().map(|(labels, value)| sample(kind, labels, value as f64)).collect(),
+        );
+    }
+
+    fn histogram(&mut self, name: &str, help: &str, durations: Option<&wire::Durations>) {
+        let (durations, mut histogram, mut count) = (Durations::from(durations), Histogram::default(), 0);
+        let buckets = BOUNDS_US.into_iter().zip(durations.counts).map(|(bound_us, more)| {
+            count += more;
+            let mut bucket = Bucket::default();
+            bucket.set_upper_bound(bound_us as f64 / 1e6);
+            bucket.set_cumulative_count(count);
+            bucket
+        });
+        histogram.set_bucket(buckets.collect());
+        histogram.set_sample_count(durations.count());
+        histogram.set_sample_sum(durations.sum_us as f64 / 1e6);
+        let mut metric = Metric::default();
+        metric.set_histogram(histogram);
+        self.add(HISTOGRAM, name, help, vec![metric]);
+    }
+
+    fn add(&mut self, kind: MetricType, name: &str, help: &str, metrics: Vec<Metric>) {
+        // The encoder refuses a family without metrics.
+        if metrics.is_empty() {
+            return;
+        }
+        let mut family = MetricFamily::default();
+        family.set_field_type(kind);
+        family.set_name(name.to_owned());
+        family.set_help(help.to_owned());
+        family.set_metric(metrics);
+        self.0.push(family);
+    }
+}
+
+fn by(label: &'static str, values: impl IntoIterator<Item = (impl ToString, u64)>) -> Vec<(Labels, u64)> {
+    values.into_iter().map(|(key, value)| (vec![(label, key.to_string())], value)).collect()
+}
+
+fn sample(kind: MetricType, labels: Labels, value: f64) -> Metric {
+    let pair = |(name, value): (&str, String)| {
+        let mut pair = LabelPair::default();
+        pair.set_name(name.to_owned());
+        pair.set_value(value);
+        pair
+    };
+    let mut metric = Metric::from_label(labels.into_iter().map(pair).collect());
+    if kind == COUNTER {
+        let mut counter = Counter::default();
+        counter.set_value(value);
+        metric.set_counter(counter);
+    } else {
+        let mut gauge = Gauge::default();
+        gauge.set_value(value);
+        metric.set_gauge(gauge);
+    }
+    metric
 }

@@ -1,25 +1,30 @@
-//! The admin port: health, metrics and version over HTTP.
+//! The admin port: health, metrics, version and a page over HTTP.
 //!
-//! `health` has the state of the node, `figures` the values that its parts count, and `metrics` their text format.
+//! `health` has the state of the node, `figures` the values that its parts and its `process` count, `metrics`
+//! their text format, and `page` shows them to a person.
 
+mod process;
 mod figures;
 mod health;
 mod metrics;
+mod page;
 
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use meridian_client::cluster::MetaClient;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-pub use figures::{Figures, ShardFigures, Sources};
+pub use figures::{AccessSource, Sources};
 pub use health::{Health, Phase};
+pub use page::Console;
+pub use process::Process;
 
 use crate::failure::Failure;
 use crate::version::Version;
@@ -35,6 +40,10 @@ pub struct Admin {
     /// Client for the timestamp of a readiness probe. An answer proves that there is a leader with a quorum.
     pub meta: MetaClient,
     pub sources: Sources,
+    /// The configured name; empty if the node gets one from its cluster.
+    pub name: String,
+    pub role: &'static str,
+    pub console: Option<Console>,
 }
 
 /// Serves the port until the process ends, so that probes get answers during a shutdown, too.
@@ -42,6 +51,7 @@ pub fn start(listener: std::net::TcpListener, admin: Admin) -> Result<(), Failur
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| Failure::failed(format!("could not listen for HTTP: {error}")))?;
     let router = Router::new()
+        .route("/", get(front_page))
         .route("/health/live", get(live))
         .route("/health/ready", get(ready))
         .route("/metrics", get(metrics_text))
@@ -53,6 +63,16 @@ pub fn start(listener: std::net::TcpListener, admin: Admin) -> Result<(), Failur
         }
     });
     Ok(())
+}
+
+async fn front_page(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+    let (figures, reason) = tokio::join!(admin.sources.figures(), admin.reason_not_ready());
+    let state = reason.map_or_else(|| "ready".to_owned(), |reason| format!("not ready: {reason}"));
+    let mut facts = vec![("Node", admin.name), ("Role", admin.role.to_owned()), ("State", state)];
+    facts.retain(|(_, value)| !value.is_empty());
+    let asked = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
+    ([(CONTENT_SECURITY_POLICY, page::POLICY)], Html(page::render(facts, &figures, admin.console, asked)))
+        .into_response()
 }
 
 async fn live() -> Response {
@@ -67,7 +87,9 @@ async fn ready(State(admin): State<Admin>) -> Response {
 }
 
 async fn metrics_text(State(admin): State<Admin>) -> Response {
-    match metrics::render(&admin.sources.figures().await) {
+    let (figures, timestamp) =
+        tokio::join!(admin.sources.figures(), admin.meta.timestamp(Instant::now() + QUORUM_TIMEOUT));
+    match metrics::render(&figures, timestamp.is_ok(), timestamp.is_ok() && admin.health.reason_not_ready().is_none()) {
         Ok(text) => ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

@@ -5,25 +5,34 @@ mod survey;
 mod recover;
 mod safety;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use futures::future::join_all;
 use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
 use meridian_client::cluster::{Channels, MetaClient};
+use meridian_proto::wire::usage_client::UsageClient;
 use meridian_proto::{Refusal, wire};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 pub use self::moves::{RebalanceArgs, run_rebalance};
 use super::table::Table;
 use super::{OutputArgs, print_json, print_line};
+use crate::certificates::days_until;
 use crate::failure::Failure;
 
 /// How long a command waits for the cluster unless told otherwise.
 const TIMEOUT_DEFAULT_S: u64 = 10;
+/// Longest wait for one node among several.
+const ANSWER_WAIT: Duration = Duration::from_secs(2);
+
+/// Microseconds since 1970, by the id of the node.
+type CertificateEnds = BTreeMap<u64, i64>;
 
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Args)]
@@ -67,6 +76,10 @@ pub enum ClusterVerb {
         /// timescaledb.hypertable_replication_factor_default
         #[arg(long, value_name = "COPIES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32_767))]
         replication_factor: u32,
+        /// Succeed if the cluster exists already. --cluster may then list all access nodes: the first creates the
+        /// cluster, and only when each has answered that it belongs to none
+        #[arg(long)]
+        if_needed: bool,
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -119,7 +132,14 @@ Examples:
 
 pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
     match verb {
-        ClusterVerb::Init { cluster, replication_factor, output } => {
+        ClusterVerb::Init { mut cluster, replication_factor, if_needed, output } => {
+            if if_needed {
+                match block_on(cluster.existing())? {
+                    Some(id) if output.json => return print_json(&json!({ "cluster_id": id, "node_id": null })),
+                    Some(id) => return print_line(&format!("cluster {id} exists already")),
+                    None => cluster.cluster.truncate(1),
+                }
+            }
             let response = block_on(cluster.init(replication_factor))?;
             if output.json {
                 return print_json(&json!({ "cluster_id": response.cluster_id, "node_id": response.node }));
@@ -127,8 +147,15 @@ pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
             print_line(&format!("cluster {} created; its first node is {}", response.cluster_id, response.node))
         }
         ClusterVerb::Status { cluster, output } => {
-            let status = block_on(cluster.placement_status())?;
-            if output.json { print_json(&status_json(&status)) } else { print_line(&status_text(&status)) }
+            let (ends, status) = block_on(async {
+                let status = cluster.placement_status().await?;
+                Ok((cluster.certificate_ends(&status).await, status))
+            })?;
+            if output.json {
+                print_json(&status_json(&status, &ends))
+            } else {
+                print_line(&status_text(&status, &ends))
+            }
         }
         ClusterVerb::Recover(args) => block_on(args.run()),
     }
@@ -141,7 +168,7 @@ pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
             if output.json {
                 return print_json(&json!({ "nodes": nodes_json(&status) }));
             }
-            print_line(nodes_table(&status).to_string().trim_end())
+            print_line(nodes_table(&status, &CertificateEnds::new()).to_string().trim_end())
         }
         NodeVerb::Drain(args) => block_on(args.run()),
         NodeVerb::Remove { node, cluster_id, cluster } => {
@@ -172,6 +199,41 @@ impl ClusterArgs {
             (None, _) => String::new(),
         };
         Failure::failed(format!("could not {what} at {address}: {refusal}{hint}"))
+    }
+
+    /// The id of the cluster that one of the nodes belongs to. A silent node may hold a cluster's only catalog, so
+    /// all must answer before the result is `None`.
+    async fn existing(&self) -> Result<Option<String>, Failure> {
+        let (meta, deadline) = (self.client(), self.deadline());
+        loop {
+            let ask = async |address: &String| {
+                let status = timeout(ANSWER_WAIT, meta.client(address).status(wire::StatusRequest::default())).await;
+                Some(status.ok()?.ok()?.into_inner().cluster_id)
+            };
+            let ids = join_all(self.cluster.iter().map(ask)).await;
+            if let Some(id) = ids.iter().flatten().find(|id| !id.is_empty()) {
+                return Ok(Some(id.clone()));
+            }
+            let Some(silent) = ids.iter().position(Option::is_none) else { return Ok(None) };
+            if Instant::now() > deadline {
+                let refusal = Refusal::Unavailable("no answer in time".to_owned());
+                return Err(self.failure_at("look for a cluster", &self.cluster[silent], &refusal));
+            }
+            tokio::time::sleep(INIT_PAUSE).await;
+        }
+    }
+
+    /// The first end of a certificate on each live node that answers; none in a cluster without certificates.
+    async fn certificate_ends(&self, status: &wire::StatusResponse) -> CertificateEnds {
+        let channels = Channels::with_credentials(self.certs.clone());
+        let ask = async |node: &wire::Node| {
+            let mut client = UsageClient::new(channels.channel(&node.address));
+            let usage = timeout(ANSWER_WAIT, client.read_usage(wire::UsageRequest::default())).await.ok()?.ok()?;
+            Some((node.id, usage.into_inner().process?.certificate_ends_us.into_values().min()?))
+        };
+        let nodes = status.nodes.iter().filter_map(|status| status.node.as_ref());
+        let nodes = nodes.filter(|node| self.certs.is_some() && node.state() != wire::NodeState::Dead);
+        join_all(nodes.map(ask)).await.into_iter().flatten().collect()
     }
 
     async fn init(&self, replication_factor: u32) -> Result<wire::InitClusterResponse, Failure> {
@@ -267,7 +329,7 @@ fn block_on<T>(question: impl Future<Output = Result<T, Failure>>) -> Result<T, 
         .block_on(question)
 }
 
-fn status_text(status: &wire::StatusResponse) -> String {
+fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String {
     let leader = if status.leader == 0 {
         "none (no quorum, or not initialised)".to_owned()
     } else {
@@ -291,24 +353,15 @@ fn status_text(status: &wire::StatusResponse) -> String {
         status.catalog_version,
         status.applied,
         safety::text(status),
-        nodes_table(status).to_string().trim_end()
+        nodes_table(status, ends).to_string().trim_end()
     )
 }
 
-fn nodes_table(status: &wire::StatusResponse) -> Table {
-    let mut table = Table::new(&[
-        "id",
-        "name",
-        "role",
-        "state",
-        "address",
-        "sql",
-        "shards",
-        "chunks",
-        "heartbeat",
-        "disk free",
-        "zone",
-    ]);
+fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> Table {
+    let mut heads =
+        vec!["id", "name", "role", "state", "address", "sql", "shards", "chunks", "heartbeat", "disk free", "zone"];
+    heads.extend((!ends.is_empty()).then_some("certificate"));
+    let mut table = Table::new(&heads);
     for status in &status.nodes {
         let Some(node) = &status.node else { continue };
         let is_data = role_name(node) == "data";
@@ -324,12 +377,13 @@ fn nodes_table(status: &wire::StatusResponse) -> Table {
             status.heartbeat_age_ms.map(|age| format!("{age} ms ago")).unwrap_or_default(),
             if status.disk_free_bytes > 0 { gibibytes(status.disk_free_bytes) } else { String::new() },
             node.zone.clone(),
+            ends.get(&node.id).map(|us| format!("{} days left", days_until(*us))).unwrap_or_default(),
         ]);
     }
     table
 }
 
-fn status_json(status: &wire::StatusResponse) -> Value {
+fn status_json(status: &wire::StatusResponse, ends: &CertificateEnds) -> Value {
     let members = status.members.iter().map(|member| {
         json!({
             "node_id": member.node,
@@ -350,6 +404,7 @@ fn status_json(status: &wire::StatusResponse) -> Value {
         "members": members.collect::<Vec<_>>(),
         "nodes": nodes_json(status),
         "placement": safety::json(status),
+        "certificate_days_left": ends.values().min().map(|us| days_until(*us)),
     })
 }
 

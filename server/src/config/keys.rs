@@ -185,13 +185,13 @@ pub const KEYS: &[Key] = &[
         name: "grpc.listen",
         form: Form::Address,
         default: "",
-        meaning: "SDK, Flight SQL and HTTP ingest; empty: 127.0.0.1:5434 if SQL is on port 5433, else a free port",
+        meaning: "console, SDK, Flight SQL and HTTP ingest; empty: 127.0.0.1:5434 if SQL is on port 5433, else a free port",
     },
     Key {
         name: "admin.listen",
         form: Form::Address,
         default: "127.0.0.1:5436",
-        meaning: "HTTP: /health/live, /health/ready, /metrics, /version",
+        meaning: "HTTP: /, /health/live, /health/ready, /metrics, /version",
     },
     Key { name: "data.shards", form: Form::Count, default: "0", meaning: "shards of a data node; 0: one per core" },
     Key {

@@ -91,7 +91,9 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     }
     let (host, port) = address.rsplit_once(':').unwrap_or((&address, "5433"));
     println!(
-        "\nLook around:\n\n  psql -h {host} -p {port} -U meridian\n\nThe cluster runs until Ctrl-C, then it is gone."
+        "\nLook around:\n\n  psql -h {host} -p {port} -U meridian\n  {}\n\n\
+         The cluster runs until Ctrl-C, then it is gone.",
+        cluster.console_url()
     );
     // Ctrl-C cancels this wait from outside. It ends by itself only when a node dies.
     Err(cluster.first_to_die().await)

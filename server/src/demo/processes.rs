@@ -37,6 +37,7 @@ struct Node {
     sql: String,
     cluster: String,
     admin: String,
+    console: String,
 }
 
 impl Cluster {
@@ -51,6 +52,11 @@ impl Cluster {
     /// SQL address of the first access node.
     pub fn sql_address(&self) -> String {
         self.nodes.first().map(|node| node.sql.clone()).unwrap_or_default()
+    }
+
+    /// URL of the first access node's console.
+    pub fn console_url(&self) -> &str {
+        self.nodes.first().map_or("", |node| &node.console)
     }
 
     /// Starts all nodes, creates the cluster and waits until every node is ready.
@@ -103,6 +109,7 @@ impl Cluster {
             sql: String::new(),
             cluster: String::new(),
             admin: String::new(),
+            console: String::new(),
         });
         let mut line = String::new();
         if let Some(stdout) = stdout {
@@ -120,6 +127,7 @@ impl Cluster {
         let address = |key: &str| announced[key].as_str().unwrap_or_default().to_owned();
         if let Some(node) = self.nodes.last_mut() {
             (node.sql, node.cluster, node.admin) = (address("sql"), address("cluster"), address("admin"));
+            node.console = address("console");
         }
         Ok(())
     }

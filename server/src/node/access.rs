@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::grpc::Services;
-use crate::admin::{Figures, Sources};
+use crate::admin::{AccessSource, Sources};
 use crate::authority::VERIFIER_FILE;
 use crate::config::{Budgets, Config, Role};
 use crate::failure::Failure;
@@ -108,35 +108,8 @@ impl Access {
 
     pub fn set_figures(&self, sources: &Sources) {
         let Some(gateway) = &self.gateway else { return };
-        let (counters, plans) = (gateway.counters(), gateway.plans());
-        let member = Arc::clone(&self.member);
-        sources.set_access(move |mut figures: Figures| {
-            let (counters, plans, member) = (Arc::clone(&counters), plans.figures(), Arc::clone(&member));
-            async move {
-                figures.connections_open = counters.connections_open.get();
-                figures.connections_total = counters.connections.get();
-                figures.statements_total = counters.statements.get();
-                figures.errors_total = counters.errors.get();
-                figures.rows_sent_total = counters.rows_sent.get();
-                figures.rows_received_total = counters.rows_copied.get();
-                figures.bytes_sent_total = counters.bytes_sent.get();
-                figures.bytes_received_total = counters.bytes_received.get();
-                figures.plan_cache_hits_total = plans.hits;
-                figures.plan_cache_misses_total = plans.misses;
-                figures.plan_cache_plans = plans.templates;
-                figures.plan_cache_bytes = plans.bytes;
-                if let Some(member) = member.read().await.as_ref() {
-                    let status = member.status().await;
-                    figures.catalog_version = status.catalog_version;
-                    figures.raft_is_short_of_space = member.is_short_of_space();
-                    figures.placement = member.placement_status().await;
-                    figures.raft_term = status.term;
-                    figures.raft_applied = status.applied;
-                    figures.raft_is_leader = status.leader != 0 && status.leader == status.node;
-                }
-                figures
-            }
-        });
+        let (counters, plans, usage) = (gateway.counters(), gateway.plans(), gateway.usage());
+        sources.set_access(AccessSource { member: Arc::clone(&self.member), counters, plans, usage });
     }
 
     /// Accepts no more connections, and lets running statements finish.

@@ -1,6 +1,5 @@
 //! The data role: joins the cluster and then opens its shards.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
@@ -10,11 +9,9 @@ use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
-use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 use super::Node;
-use crate::admin::{Figures, ShardFigures, Sources};
 use crate::failure::Failure;
 
 /// Timeout for one attempt to join. Attempts are repeated until the cluster answers.
@@ -105,37 +102,4 @@ async fn objection_to(known: &Identity, cluster: &Cluster) -> Option<String> {
 fn parse_cluster_id(text: &str) -> Result<ClusterId, Failure> {
     let unreadable = |_| Failure::failed(format!("the cluster calls itself \"{text}\", which is no cluster id"));
     text.parse().map_err(unreadable)
-}
-
-pub fn set_figures(sources: &Sources, data: &Arc<RwLock<Option<DataNode>>>, cluster: &Cluster) {
-    let (data, catalog) = (Arc::clone(data), cluster.catalog.clone());
-    sources.set_data(move |mut figures: Figures| {
-        let (data, version) = (Arc::clone(&data), catalog.current().version());
-        async move {
-            figures.catalog_version = figures.catalog_version.max(version.0);
-            if let Some(data) = data.read().await.as_ref() {
-                figures.shards = data.status().await.shards.iter().map(shard_figures).collect();
-            }
-            figures
-        }
-    });
-}
-
-fn shard_figures(status: &wire::ShardStatus) -> ShardFigures {
-    ShardFigures {
-        shard: status.shard,
-        chunks: status.chunks,
-        segments: status.segments,
-        rows: status.rows,
-        memtable_bytes: status.memtable_bytes,
-        segment_bytes: status.segment_bytes,
-        wal_bytes: status.wal_bytes,
-        footer_bytes: status.footer_bytes,
-        page_cache_bytes: status.page_cache_bytes,
-        page_cache_hits: status.page_cache_hits,
-        page_cache_misses: status.page_cache_misses,
-        leaf_cache_bytes: status.leaf_cache_bytes,
-        scan_bytes: status.scan_bytes,
-        page_read_ahead: status.page_read_ahead,
-    }
 }

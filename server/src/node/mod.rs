@@ -25,7 +25,7 @@ use meridian_planner::gateway::pg::{Admission, WaitingRoom};
 use serde_json::json;
 use tokio::sync::RwLock;
 
-use crate::admin::{Admin, Health, Phase, Sources};
+use crate::admin::{Admin, Console, Health, Phase, Process, Sources};
 use crate::config::{Budgets, Config};
 use crate::failure::Failure;
 use crate::signals::Stop;
@@ -174,6 +174,7 @@ impl Node {
         if let (Some(_), Some(advertised)) = (&addresses.sql, &config.sql_advertise) {
             addresses.sql_advertised = Some(advertised.clone());
         }
+        let (process, data) = (Process::new(folder.path().to_owned(), security::certificates(&config)), Arc::default());
         Self {
             budgets: memory::budgets(&config, &folder),
             config,
@@ -182,11 +183,11 @@ impl Node {
             channels,
             services: Services::default(),
             health: Health::default(),
-            sources: Sources::default(),
+            sources: Sources::new(process, Arc::clone(&data)),
             grpc: None,
             access: None,
             recovery: None,
-            data: Arc::default(),
+            data,
         }
     }
 
@@ -198,7 +199,17 @@ impl Node {
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
         self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
         let meta = MetaClient::new(self.channels.clone(), Vec::new());
-        let admin = Admin { health: self.health.clone(), meta: meta.clone(), sources: self.sources.clone() };
+        let (name, role, console) = (self.config.name.clone(), self.config.role.name(), self.console());
+        let admin = Admin {
+            health: self.health.clone(),
+            meta: meta.clone(),
+            sources: self.sources.clone(),
+            name,
+            role,
+            console,
+        };
+        self.services.add(self.sources.service());
+        tokio::spawn(security::certificates(&self.config).warn_of_ends());
         crate::admin::start(ports.admin, admin)?;
         let calls = ports.grpc.map(ClientPort::open).transpose();
         let calls = calls.map_err(|error| Failure::failed(format!("could not listen for gRPC: {error}")))?;
@@ -213,6 +224,7 @@ impl Node {
         }
         meta.learn_addresses(self.access_addresses());
         let cluster = Cluster::start(self.channels.clone(), self.access_addresses());
+        self.sources.set_cluster(cluster.clone());
         if self.config.role.has_data() {
             self.waits_for("the data node to open its shards");
             let data = data::start(self, cluster.clone()).await?;
@@ -222,11 +234,9 @@ impl Node {
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
             self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);
-            data::set_figures(&self.sources, &self.data, &cluster);
         }
         if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
-            self.sources.set_catalog(cluster.clone());
             let resources = (self.budgets, self.folder.temporary_files()?);
             access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);
@@ -249,6 +259,17 @@ impl Node {
         // R29: the peers of a recovered member may be of the former group. The member itself names its own leader.
         let is_alone = own.is_some() && recovery::is_recovered(self);
         own.into_iter().chain(self.config.join.iter().filter(|_| !is_alone).cloned()).collect()
+    }
+
+    fn console(&self) -> Option<Console> {
+        let has_tls = self.config.certs.is_some() || self.config.sql_certificate.is_some();
+        Some(Console { address: self.addresses.grpc.as_ref()?.parse().ok()?, has_tls })
+    }
+
+    fn console_url(&self) -> Option<String> {
+        let advertised = self.config.sql_advertise.as_ref().or(self.config.cluster_advertise.as_ref());
+        let host = advertised.and_then(|address| address.rsplit_once(':')).map_or("localhost", |(host, _)| host);
+        Some(self.console()?.url(host))
     }
 
     fn waits_for(&self, what: &str) {
@@ -317,6 +338,7 @@ impl Node {
             "process": std::process::id(),
             "sql": self.addresses.sql,
             "grpc": self.addresses.grpc,
+            "console": self.console_url(),
             "cluster": self.addresses.cluster,
             "admin": self.addresses.admin,
             "data_dir": self.config.data_dir,
@@ -339,6 +361,9 @@ impl Node {
         }
         if let Some(address) = &self.addresses.grpc {
             text.push_str(&format!("The SDK, Flight SQL and HTTP ingest are open on {address}.\n"));
+        }
+        if let Some(url) = self.console_url() {
+            text.push_str(&format!("The console is at {url}\n"));
         }
         let (budgets_mib, limit) = (self.budgets.sum() >> 20, self.config.memory.limit);
         text.push_str(&format!("Memory budgets add up to {budgets_mib} MiB of {} MiB.\n", limit.bytes >> 20));

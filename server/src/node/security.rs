@@ -11,6 +11,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 use tracing::warn;
 
+use crate::certificates::Certificates;
 use crate::config::{Config, Role};
 use crate::failure::Failure;
 
@@ -23,10 +24,20 @@ pub fn confine() {
     let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
 }
 
+/// All certificates that the configuration names.
+pub fn certificates(config: &Config) -> Certificates {
+    let own = config.certs.as_deref().map(CertificateFiles::of_node);
+    let own = own.into_iter().flat_map(|files| [("node", files.certificate), ("authority", files.authority)]);
+    let of_sql = [("sql", &config.sql_certificate), ("client_authority", &config.sql_client_ca)];
+    let of_sql = of_sql.into_iter().filter(|_| config.role.has_access());
+    Certificates(own.chain(of_sql.filter_map(|(purpose, path)| Some((purpose, path.clone()?)))).collect())
+}
+
 /// The node's certificate, which must be for its role.
 pub fn credentials(config: &Config) -> Result<Option<Arc<Credentials>>, Failure> {
     let Some(folder) = &config.certs else { return Ok(None) };
-    let credentials = Credentials::open(CertificateFiles::of_node(folder)).map_err(Failure::usage)?;
+    let credentials = Credentials::open(CertificateFiles::of_node(folder));
+    let credentials = credentials.map_err(|reason| certificates(config).failure(reason))?;
     let subject = credentials.subject();
     match (subject.holder, config.role) {
         (Holder::All, _) | (Holder::Access, Role::Access) | (Holder::Data, Role::Data) => {
@@ -57,7 +68,7 @@ pub fn admission(config: &Config) -> Result<Admission, Failure> {
         }
         options.client_authority.get_or_insert(own.authority);
     }
-    Admission::load(options).map_err(Failure::usage)
+    Admission::load(options).map_err(|reason| certificates(config).failure(reason))
 }
 
 /// A sentence for the greeting about who may connect.

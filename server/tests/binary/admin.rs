@@ -1,6 +1,10 @@
 //! Health and metrics over HTTP.
 
-use crate::common::{Cluster, Node, NodeSpec, Port};
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+
+use crate::common::{Certs, Cluster, Node, NodeSpec, Port, meridian, run};
 
 #[tokio::test]
 async fn metrics_count_what_happened() {
@@ -9,6 +13,7 @@ async fn metrics_count_what_happened() {
     sql.run("CREATE TABLE t (v int)").await;
     sql.copy("COPY t FROM STDIN", "1\n2\n3\n").await.unwrap();
     assert_eq!(sql.rows("SELECT v FROM t").await.len(), 3);
+    sql.fail("SELECT 1 / 0").await;
     let (status, text) = node.get("/metrics").unwrap();
     assert_eq!(status, 200);
     let value = |name: &str| -> f64 {
@@ -28,6 +33,50 @@ async fn metrics_count_what_happened() {
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
         .sum();
     assert_eq!(rows, 3.0, "{text}");
+    assert_eq!(value("meridian_sql_errors_total{class=\"22\"} "), 1.0);
+    assert_eq!(value("meridian_sql_statement_duration_seconds_count "), 4.0);
+    assert_eq!(value("meridian_sql_rows_changed_total{change=\"insert\"} "), 3.0);
+    assert_eq!(value("meridian_rows_written_total "), 3.0);
+    assert_eq!(value("meridian_commit_duration_seconds_count "), 1.0);
+    assert!(value("meridian_wal_sync_duration_seconds_sum ") > 0.0);
+    assert!(value("meridian_disk_free_bytes ") < value("meridian_disk_size_bytes "));
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &text).unwrap();
+    let mut promtool = Command::new("promtool");
+    promtool.args(["check", "metrics"]).stdin(file.reopen().unwrap());
+    let checked = run(promtool);
+    assert_eq!(checked.code, Some(0), "{checked:?}");
+    let page = node.get("/").unwrap().1;
+    assert!(page.contains(&format!("href=\"http://{}/console/\"", node.grpc_address())), "{page}");
+}
+
+#[test]
+fn the_end_of_a_certificate_is_in_the_log_the_metrics_and_the_status() {
+    let certs = Certs::new("setup --days 10 --node n1=127.0.0.1");
+    let node = Node::start_with(&["--certs", &certs.path("n1")]);
+    assert!(node.log().contains("days_left=9"), "{}", node.log());
+    assert!(node.get("/metrics").unwrap().1.contains("_expiry_timestamp_seconds{certificate=\"node\"}"));
+    let status = certs.meridian(&format!("cluster status --certs certs/meridian --cluster {}", node.cluster_address()));
+    assert_eq!(status.stdout.matches("9 days left").count(), 2, "{status:?}");
+}
+
+#[test]
+fn a_node_under_nohup_outlives_a_hangup_and_its_cluster_is_created_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let (name, folder) = ("an1".to_owned(), folder.path().join("an1"));
+    let mut node = Node::new(NodeSpec { role: "access", name, folder, join: Vec::new(), flags: Vec::new() });
+    let (start, mut nohup) = (node.command(), Command::new("nohup"));
+    nohup.arg(start.get_program()).args(start.get_args());
+    node.run_command(nohup);
+    node.signal(Signal::SIGHUP);
+    let (own, silent) = (node.cluster_address(), Port::take());
+    let both = format!("{own},{}", silent.address());
+    let init = |at: &str| meridian(&["cluster", "init", "--if-needed", "--json", "--timeout", "2", "--cluster", at]);
+    assert_eq!(init(&both).code, Some(1), "the silent node may have a cluster");
+    let created = init(&own).json();
+    node.wait_ready();
+    assert_eq!(init(&both).json()["cluster_id"], created["cluster_id"]);
 }
 
 #[test]
@@ -84,6 +133,8 @@ fn wait_reason(node: &Node, reason: &str) {
 #[test]
 fn an_access_node_without_quorum_is_not_ready() {
     let mut cluster = Cluster::start(3, 0);
+    cluster.wait_voters(3);
+    assert!(cluster.access[0].get("/metrics").unwrap().1.contains("meridian_has_quorum 1"));
     cluster.access[1].kill();
     cluster.access[2].kill();
     let deadline = std::time::Instant::now() + crate::common::PATIENCE;
@@ -97,6 +148,12 @@ fn an_access_node_without_quorum_is_not_ready() {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     assert_eq!(cluster.access[0].get("/health/live").unwrap().0, 200);
+    let (metrics, page) = (cluster.access[0].get("/metrics").unwrap().1, cluster.access[0].get("/").unwrap().1);
+    assert!(
+        metrics.contains("meridian_has_quorum 0") && metrics.contains("meridian_chunks_unavailable 0"),
+        "{metrics}"
+    );
+    assert!(page.contains("no quorum") && page.contains("<td>an3"), "{page}");
     cluster.access[1].run();
     cluster.access[0].wait_ready();
 }

@@ -45,7 +45,7 @@ pub(super) fn find(schema: Option<&str>, name: &str) -> Option<&'static Definiti
 
 /// Parses the list. A line that begins with a letter names a relation, and the indented lines below it name its
 /// columns.
-fn parse(text: &'static str) -> Vec<Definition> {
+pub(super) fn parse(text: &'static str) -> Vec<Definition> {
     let mut definitions: Vec<Definition> = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         if line.starts_with(' ') {

@@ -18,10 +18,11 @@ struct Extension {
 const UNUSED_OID: u32 = u32::MAX / 2;
 
 /// Every database has the first one.
-const EXTENSIONS: [Extension; 3] = [
+const EXTENSIONS: [Extension; 4] = [
     Extension { oid: EXTENSION_OID, name: EXTENSION, version: EXTENSION_VERSION, about: EXTENSION_ABOUT },
     Extension { oid: UNUSED_OID, name: "pgcrypto", version: "1.3", about: "Hashes and random bytes" },
     Extension { oid: UNUSED_OID + 1, name: "uuid-ossp", version: "1.1", about: "UUIDs of versions 1, 3, 4 and 5" },
+    Extension { oid: UNUSED_OID + 2, name: "pg_stat_statements", version: "1.10", about: "Statistics of statements" },
 ];
 
 /// Whether a database has the extension only after CREATE EXTENSION.

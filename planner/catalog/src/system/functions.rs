@@ -24,13 +24,13 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::view_query;
-use super::{code, comments, constraints, enums, roles, sequences, signals};
+use super::{code, comments, constraints, enums, roles, sequences, signals, statements};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
 
 /// The catalog function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
-    if let Some(function) = signals::find(name, catalog, environment) {
+    if let Some(function) = signals::find(name, catalog, environment).or_else(|| statements::find(name, catalog)) {
         return Some(function);
     }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;

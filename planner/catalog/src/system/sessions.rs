@@ -6,7 +6,6 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_proto::DatabaseId;
-use meridian_proto::database::Database;
 use meridian_proto::role::MONITOR;
 use meridian_proto::table_lock::TableLock;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
@@ -15,7 +14,7 @@ use super::definitions::Definition;
 use super::values::{Named, Value, batch};
 use crate::statement_catalog::StatementCatalog;
 
-pub(super) const VIEWS: [&str; 4] = ["pg_locks", "pg_stat_activity", "pg_stat_database", "pg_stat_ssl"];
+pub(super) const VIEWS: [&str; 3] = ["pg_locks", "pg_stat_activity", "pg_stat_ssl"];
 
 pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
     batch(definition, &rows(&catalog, definition.name).await.map_err(external)?)
@@ -37,19 +36,9 @@ async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlE
     }
     let sessions = peers.sessions().await?.into_iter();
     Ok(match view {
-        "pg_stat_database" => catalog.view.databases().map(|of| database_row(of, sessions.as_slice())).collect(),
         "pg_stat_ssl" => sessions.filter(|session| is_visible(catalog, session)).map(encryption_row).collect(),
         _ => sessions.map(|session| activity_row(catalog, session)).collect(),
     })
-}
-
-fn database_row(database: &Database, sessions: &[SessionActivity]) -> Named {
-    let count = sessions.iter().filter(|session| session.database == database.id.wire()).count();
-    vec![
-        ("datid", database.id.0.into()),
-        ("datname", database.name.as_str().into()),
-        ("numbackends", i32::try_from(count).ok().into()),
-    ]
 }
 
 fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {

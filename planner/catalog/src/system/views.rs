@@ -20,8 +20,8 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
         "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
         "pg_timezone_names" => Database::get().zones().map(time_zone).collect(),
-        "pg_stat_all_tables" | "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
-        "pg_stat_user_tables" | "pg_statio_user_tables" => {
+        "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
+        "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
         "pg_stat_xact_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
@@ -86,8 +86,8 @@ fn described(relation: &RelationRow, kind: &str) -> Named {
     row
 }
 
-/// A row of a statistics view. It has no figures, since only data nodes count.
-fn counted(table: &RelationRow) -> Named {
+/// The columns of a statistics view that name its table.
+pub(super) fn counted(table: &RelationRow) -> Named {
     vec![
         ("relid", table.oid.into()),
         ("schemaname", table.schema.as_str().into()),

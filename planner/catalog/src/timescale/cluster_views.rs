@@ -8,17 +8,19 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::types::row_schema;
-use meridian_proto::SqlType::{self, Int2, Int8, Text};
+use meridian_proto::SqlType::{self, Bool, Int2, Int8, Text, Timestamptz};
 use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
+use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use tokio::time::Instant;
 
 use super::backup_views::{backup_columns, backup_rows, progress_columns, progress_rows};
 use super::catalog_functions::{policy_columns, policy_rows};
 use super::chunk_rows::{data_nodes_of, node_name};
+use super::load_views;
 use crate::relation::{INTERNAL, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{ReadRows, Row, VirtualTable, count, text, texts};
+use crate::virtual_table::{ReadRows, Row, VirtualTable, count, optional_time, text, texts};
 
 pub(crate) const TIMESCALEDB_EXPERIMENTAL: &str = "timescaledb_experimental";
 pub(crate) const MERIDIAN_INFORMATION: &str = "meridian_information";
@@ -35,7 +37,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 8] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 13] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -91,6 +93,41 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 8] = [
         name: "backup_progress",
         columns: progress_columns,
         rows: |catalog| async move { progress_rows(&catalog) }.boxed(),
+    },
+    ClusterView {
+        oid: 15_981,
+        schema: MERIDIAN_INFORMATION,
+        name: "safety",
+        columns: safety_columns,
+        rows: |catalog| safety_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_982,
+        schema: MERIDIAN_INFORMATION,
+        name: "node_load",
+        columns: load_views::node_load_columns,
+        rows: |catalog| load_views::node_load_rows(catalog).map(Ok).boxed(),
+    },
+    ClusterView {
+        oid: 15_983,
+        schema: MERIDIAN_INFORMATION,
+        name: "table_load",
+        columns: load_views::table_load_columns,
+        rows: |catalog| load_views::table_load_rows(catalog).map(Ok).boxed(),
+    },
+    ClusterView {
+        oid: 15_984,
+        schema: MERIDIAN_INFORMATION,
+        name: "load_history",
+        columns: load_views::history_columns,
+        rows: |catalog| load_views::history_rows(catalog).map(Ok).boxed(),
+    },
+    ClusterView {
+        oid: 15_985,
+        schema: MERIDIAN_INFORMATION,
+        name: "statements",
+        columns: load_views::statement_columns,
+        rows: |catalog| load_views::statement_rows(catalog).map(Ok).boxed(),
     },
 ];
 
@@ -202,7 +239,7 @@ fn node_columns() -> Columns {
 }
 
 async fn node_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
-    let (nodes, placement) = ask_leader(&catalog).await?;
+    let (wire::StatusResponse { nodes, .. }, placement) = ask_leader(&catalog).await?;
     let row = |status: wire::NodeStatus| {
         let node = Node::try_from(status.node?).ok()?;
         let known = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), count);
@@ -270,9 +307,35 @@ async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
     Ok(placement.damaged.iter().filter_map(row).collect())
 }
 
-async fn ask_leader(catalog: &StatementCatalog) -> Result<(Vec<wire::NodeStatus>, wire::PlacementStatus), Refusal> {
-    let status = catalog.maintenance.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
-    Ok((status.nodes, status.placement.ok_or_else(|| Refusal::Unavailable("the meta group has no leader".to_owned()))?))
+fn safety_columns() -> Columns {
+    vec![
+        ("may_lose_data_node", Bool),
+        ("may_lose_access_node", Bool),
+        ("live_voters", Int8),
+        ("voters", Int8),
+        ("chunks", Int8),
+        ("under_replicated", Int8),
+        ("unavailable", Int8),
+        ("damaged_copies", Int8),
+        ("moves", Int8),
+        ("last_backup", Timestamptz),
+    ]
+}
+
+async fn safety_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (status, placement) = ask_leader(&catalog).await?;
+    let ((live, all), damaged) = (status.voters(), placement.damaged.len() as u64);
+    let wire::PlacementStatus { chunks, under_replicated, unavailable, move_count, .. } = placement;
+    let mut row = vec![placement.may_lose_data_node().into(), status.may_lose_access_node().into()];
+    row.extend([live as u64, all as u64, chunks, under_replicated, unavailable, damaged, move_count].map(count));
+    row.push(optional_time(catalog.view.setting(LAST_BACKUP).and_then(|us| us.parse().ok())));
+    Ok(vec![row])
+}
+
+async fn ask_leader(catalog: &StatementCatalog) -> Result<(wire::StatusResponse, wire::PlacementStatus), Refusal> {
+    let mut status = catalog.maintenance.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
+    let placement = status.placement.take();
+    Ok((status, placement.ok_or_else(|| Refusal::Unavailable("the meta group has no leader".to_owned()))?))
 }
 
 /// The live nodes that surely have all acknowledged rows of a chunk.

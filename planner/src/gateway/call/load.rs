@@ -15,6 +15,7 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_V
 use super::Call;
 use super::statements::only;
 use crate::gateway::columnar::import::{column_type, import};
+use crate::gateway::recording::finish_text;
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;
@@ -105,7 +106,9 @@ impl Call {
         }
         let sql = format!("COPY {} ({}) FROM STDIN", qualified(table)?, columns.join(", "));
         self.session.begin_statement(Some(&sql));
-        match self.session.run(only(self.session.parse(&sql)?)?, self.cancel.clone()).await? {
+        self.recorder.start();
+        self.copy = sql;
+        match self.session.run(only(self.session.parse(&self.copy)?)?, self.cancel.clone()).await? {
             Outcome::CopyIn(copy) => Ok(Target(copy.columns)),
             _ => Err(SqlError::new(INTERNAL_ERROR, "COPY did not ask for rows")),
         }
@@ -123,7 +126,11 @@ impl Call {
     }
 
     pub async fn finish_load(&mut self) -> Result<u64, SqlError> {
-        self.session.copy_finish().await.inspect(|rows| self.door.counters.rows_copied.add(*rows))
+        let rows = self.session.copy_finish().await?;
+        self.door.counters.rows_copied.add(rows);
+        self.recorder.note_changed(rows);
+        finish_text(&mut self.recorder, &self.session, &self.copy);
+        Ok(rows)
     }
 }
 

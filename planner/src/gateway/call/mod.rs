@@ -19,12 +19,14 @@ use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::panics::caught;
+use meridian_planner_base::usage::Recorder;
 use meridian_planner_session::Session;
 use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::pg::{Door, Ended, Failure, Held, Peer, Permit, Running};
+use super::recording;
 
 /// Size of the secret for cancel requests on the SQL port. No client learns it, and none must guess it.
 const SECRET_BYTES: usize = 32;
@@ -46,6 +48,9 @@ pub struct Call {
     pub door: Arc<Door>,
     pub permit: Permit,
     pub session: Session,
+    pub recorder: Recorder,
+    /// The text of the running COPY.
+    copy: String,
     pub cancel: CancellationToken,
 }
 
@@ -75,8 +80,12 @@ impl Caller {
             let running =
                 Running::start(&registered.slot, cancel, call.session.statement_timeout(), call.session.memory_pool());
             let result = watch(&running, caught(work(&mut call))).await;
+            match &result {
+                Ok(()) => call.recorder.settle(call.session.is_in_transaction()),
+                Err(error) => call.recorder.fail(error, false),
+            }
             call.session.close().await;
-            result.inspect_err(|_| self.door.counters.errors.add(1))
+            result.inspect_err(|error| self.door.counters.note_error(error))
         });
         Box::pin(async move {
             let _guard = guard;
@@ -90,7 +99,8 @@ impl Caller {
 impl Call {
     fn open(door: &Arc<Door>, permit: Permit, cancel: CancellationToken) -> Result<Self, SqlError> {
         let session = permit.open(&door.context, Vec::new())?;
-        Ok(Self { door: Arc::clone(door), permit, session, cancel })
+        let recorder = recording::recorder(&door.context, &session);
+        Ok(Self { door: Arc::clone(door), permit, session, recorder, copy: String::new(), cancel })
     }
 
     /// This node's newest catalog of the call's database.

@@ -154,7 +154,11 @@ async fn maintain(
     sql: &str,
     cancel: &CancellationToken,
 ) -> Result<(), SqlError> {
-    let permit = Permit { role: owner(door)?, database: Arc::new(Database::new(database.id, &database.name)) };
+    let permit = Permit {
+        role: owner(door)?,
+        database: Arc::new(Database::new(database.id, &database.name)),
+        has_password: false,
+    };
     let mut call = Call::open(door, permit, cancel.child_token())?;
     let done = call.execute(sql, Vec::new()).await;
     call.session.close().await;

@@ -12,6 +12,7 @@ use meridian_client::v1::{size_bytes, slices};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::statement_text::{KeptText, split};
 use meridian_planner_base::typed_values::with_type;
 use meridian_planner_session::stream::{cancellable, check};
 use meridian_planner_syntax::statement::Statement;
@@ -25,6 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{Call, Caller};
 use crate::gateway::columnar::export;
 use crate::gateway::columnar::import::{import, natural_type};
+use crate::gateway::recording::{example_values, finish_prepared, finish_text};
 
 /// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 2 << 20;
@@ -79,8 +81,8 @@ impl Call {
             output.room_bytes = WITHHELD_BYTES_MAX;
         }
         let count = match parameters {
-            Some(parameters) => self.run_bound(only(statements)?, &parameters, &mut output).await?,
-            None => self.run_each(statements, &mut output).await?,
+            Some(parameters) => self.run_bound(&script.sql, only(statements)?, &parameters, &mut output).await?,
+            None => self.run_each(&script.sql, statements, &mut output).await?,
         };
         self.session.end_implicit(true).await?;
         if !output.has_rows {
@@ -116,13 +118,15 @@ impl Call {
         Ok(concat_batches(&schema, &batches)?)
     }
 
-    async fn start(&mut self, sql: &str, values: Vec<ScalarValue>) -> Result<Outcome, SqlError> {
+    /// Starts one statement with parameters.
+    pub async fn start(&mut self, sql: &str, values: Vec<ScalarValue>) -> Result<Outcome, SqlError> {
         let types: Vec<_> = values.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
         let prepared = self.session.prepare(only(self.session.parse(sql)?)?, &types).await?;
         self.session.execute(&prepared, values, self.cancel.clone()).await
     }
 
-    fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
+    /// Parses a script, which must not try to span calls.
+    pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
         if sql.contains('\0') {
             return Err(SqlError::new(
                 CHARACTER_NOT_IN_REPERTOIRE,
@@ -141,19 +145,23 @@ impl Call {
         Ok(statements)
     }
 
-    async fn run_each(&mut self, statements: Vec<Statement>, output: &mut Output) -> Result<u64, SqlError> {
+    async fn run_each(&mut self, sql: &str, statements: Vec<Statement>, output: &mut Output) -> Result<u64, SqlError> {
         let (mut count, mut discarded) = (0, Output::default());
-        let mut statements = statements.into_iter();
-        while let Some(statement) = statements.next() {
+        let mut statements = split(sql, statements.len()).into_iter().zip(statements);
+        while let Some((text, statement)) = statements.next() {
+            self.recorder.start();
             self.door.counters.statements.add(1);
             let outcome = self.session.run(statement, self.cancel.clone()).await?;
             count = self.deliver(outcome, if statements.len() == 0 { output } else { &mut discarded }).await?;
+            self.recorder.note_changed(count);
+            finish_text(&mut self.recorder, &self.session, text);
         }
         Ok(count)
     }
 
     async fn run_bound(
         &mut self,
+        sql: &str,
         statement: Statement,
         rows: &RecordBatch,
         output: &mut Output,
@@ -169,17 +177,22 @@ impl Call {
         let columns = columns.map(|((field, array), wanted)| import(field.name(), array, wanted, &format));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         output.schema = prepared.columns.as_deref().map(export::schema);
-        let mut count = 0;
+        let (mut count, text) = (0, KeptText::new(sql));
         for row in 0..rows.num_rows() {
             check(&self.cancel)?;
             self.door.counters.statements.add(1);
-            let values = columns
+            self.recorder.start();
+            let values: Vec<_> = columns
                 .iter()
                 .zip(&prepared.parameters)
                 .map(|(column, of)| with_type(ScalarValue::try_from_array(column, row)?, of))
                 .collect::<Result<_, _>>()?;
+            let example = example_values(&values);
             let outcome = self.session.execute(&prepared, values, self.cancel.clone()).await?;
-            count += self.deliver(outcome, output).await?;
+            let rows = self.deliver(outcome, output).await?;
+            self.recorder.note_changed(rows);
+            finish_prepared(&mut self.recorder, &self.session, &text, (&prepared.parameters, &example), 1);
+            count += rows;
         }
         Ok(count)
     }
@@ -200,6 +213,7 @@ impl Call {
         let mut count = 0;
         while let Some(batch) = rows.try_next().await? {
             count += batch.num_rows() as u64;
+            self.recorder.note_sent(batch.num_rows() as u64);
             if output.sender.is_none() || batch.num_rows() == 0 {
                 continue;
             }

@@ -60,6 +60,11 @@ pub fn routes() -> Router {
         .route("/api/v1/write", post(write_samples))
 }
 
+/// Whether one of the routes takes points at this path.
+pub fn is_write(path: &str) -> bool {
+    ["/write", "/api/v2/write", "/api/v3/write_lp", "/api/v1/write"].contains(&path)
+}
+
 /// `usual` is the route's precision for a request that names none.
 async fn write_lines(caller: Arc<Caller>, request: Request, usual: &str) -> Result<StatusCode, Response> {
     let uri = request.uri().clone();
@@ -105,7 +110,7 @@ async fn write(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
+pub async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
     let (head, body) = request.into_parts();
     if let Err(error) = caller.reserve(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX)).await {
         discard(body).await;

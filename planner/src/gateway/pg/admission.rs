@@ -36,6 +36,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Permit {
     pub role: Arc<Role>,
     pub database: Arc<Database>,
+    /// Whether the client has given the password, and was not trusted for its address or its certificate.
+    pub has_password: bool,
 }
 
 impl Permit {
@@ -171,7 +173,7 @@ impl<'a> Login<'a> {
     /// Decides, and writes the audit log. `is_proven` tells whether the password fits the verifier.
     pub(crate) fn finish(self, is_proven: bool) -> Result<Permit, SqlError> {
         let Visitor { address, is_encrypted, certified, user, .. } = self.visitor;
-        let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
+        let decided = self.check_proof(is_proven).and_then(|()| self.check_role(is_proven));
         match &decided {
             Err(error) => info!(target: "audit", %address, user, reason = error.message, "login refused"),
             // The terminal of an embedded database would fill with these.
@@ -186,7 +188,7 @@ impl<'a> Login<'a> {
     /// Decides again for a connection that has logged in before. Only a refusal is logged.
     pub(crate) fn repeat(self, is_proven: bool) -> Result<Permit, SqlError> {
         let Visitor { address, user, .. } = self.visitor;
-        let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
+        let decided = self.check_proof(is_proven).and_then(|()| self.check_role(is_proven));
         decided.inspect_err(|error| info!(target: "audit", %address, user, reason = error.message, "login refused"))
     }
 
@@ -213,13 +215,13 @@ impl<'a> Login<'a> {
         Err(SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message))
     }
 
-    fn check_role(&self) -> Result<Permit, SqlError> {
+    fn check_role(&self, has_password: bool) -> Result<Permit, SqlError> {
         let missing = || {
             SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, format!("role \"{}\" does not exist", self.visitor.user))
         };
         let role = self.role.clone().ok_or_else(missing)?;
         let database = check_limits(self.context, &self.view, &role, self.visitor.database)?;
-        Ok(Permit { role, database })
+        Ok(Permit { role, database, has_password })
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::statement_text::KeptText;
+use meridian_planner_base::usage::Recorder;
 use meridian_planner_session::{Session, TransactionStatus};
 use meridian_planner_syntax::positions::locate;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +24,7 @@ use super::portal::{Portal, Saved};
 use super::startup::{Admitted, admit};
 use super::wire::Wire;
 use super::{Door, backend, idle};
+use crate::gateway::recording;
 
 /// Time for a terminated session to end by itself. It cannot while its client does not read.
 const TERMINATION_GRACE: Duration = Duration::from_secs(5);
@@ -31,10 +34,11 @@ pub struct Connection<'a> {
     pub(super) wire: &'a mut Wire,
     pub(super) session: Session,
     pub(super) registered: Registered,
+    pub(super) recorder: Recorder,
     /// The unnamed prepared statement. Named ones are stored in the session, where SQL's EXECUTE finds them, too.
     pub(super) unnamed: Option<Saved>,
-    /// Declared parameter types and shown texts of named statements.
-    pub(super) declared: HashMap<String, (Vec<u32>, Arc<str>)>,
+    /// Declared parameter types and texts of named statements.
+    pub(super) declared: HashMap<String, (Vec<u32>, KeptText)>,
     /// Names of prepared statements with an empty text, which the session does not store.
     pub(super) empty: HashSet<String>,
     pub(super) portals: HashMap<String, Portal>,
@@ -62,7 +66,10 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
     let _open = Open::count(door);
     let keepalive = Keepalive::begin(wire.socket());
     let keepalive = keepalive.inspect_err(|error| debug!(%peer, %error, "no keepalive for this client")).ok();
+    let recorder = recording::recorder(&door.context, &session);
+    recorder.note_login();
     let mut connection = Connection {
+        recorder,
         door,
         wire,
         session,
@@ -188,8 +195,9 @@ impl Connection<'_> {
 
     /// Sends an error, and lets the session undo the failed request.
     pub(super) async fn fail(&mut self, error: &SqlError) {
-        self.door.counters.errors.add(1);
+        self.door.counters.note_error(error);
         self.session.on_error().await;
+        self.recorder.fail(error, self.session.is_in_transaction());
         // The error has ended the statements or transactions of all portals.
         self.portals.clear();
         self.implicit = false;
@@ -208,6 +216,7 @@ impl Connection<'_> {
         }
         self.release_dropped();
         self.session.rest();
+        self.recorder.settle(self.session.is_in_transaction());
         let status = self.session.transaction_status();
         if status == TransactionStatus::Idle {
             // Portals end with their transaction.

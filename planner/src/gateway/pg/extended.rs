@@ -4,17 +4,15 @@
 //! All messages up to a Sync are one transaction, unless BEGIN has opened one. The first Execute begins an implicit
 //! transaction. If a Sync follows directly, the statement is alone: it commits by itself, which needs fewer steps.
 
-use std::sync::Arc;
-
 use std::mem;
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use datafusion::execution::memory_pool::MemoryReservation;
-use meridian_planner_base::activity::shown_part;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::statement_text::KeptText;
 use meridian_planner_logical::parameters::catalog_parameters;
 use meridian_planner_session::{Prepared, Session, TransactionStatus};
 use meridian_planner_syntax::statement::Statement;
@@ -35,6 +33,7 @@ use super::portal::{Portal, PortalState, Saved};
 use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{backend, copy_in, copy_out};
+use crate::gateway::recording::{example_values, finish_prepared};
 
 impl Connection<'_> {
     pub(super) async fn parse(&mut self, name: String, sql: &str, oids: Vec<u32>, held: Held) -> Result<(), Failure> {
@@ -63,7 +62,7 @@ impl Connection<'_> {
         };
         let oids = with_catalog_types(oids, prepared.as_ref(), sql, &self.session);
         self.keep(&name, held, tree);
-        self.save(name, Saved { prepared, oids, shown: shown_part(sql).into() })?;
+        self.save(name, Saved { prepared, oids, text: KeptText::new(sql) })?;
         backend::parse_complete(self.wire.output());
         Ok(())
     }
@@ -84,7 +83,7 @@ impl Connection<'_> {
         match saved.prepared {
             Some(prepared) => {
                 self.session.save_prepared(&name, prepared, false)?;
-                self.declared.insert(name, (saved.oids, saved.shown));
+                self.declared.insert(name, (saved.oids, saved.text));
             }
             None => {
                 self.empty.insert(name);
@@ -99,11 +98,11 @@ impl Connection<'_> {
             return self.unnamed.clone().ok_or_else(missing);
         }
         if self.empty.contains(name) {
-            return Ok(Saved { prepared: None, oids: Vec::new(), shown: Arc::default() });
+            return Ok(Saved { prepared: None, oids: Vec::new(), text: KeptText::default() });
         }
         let prepared = self.session.find_prepared(name)?;
-        let (oids, shown) = self.declared.get(name).cloned().unwrap_or_default();
-        Ok(Saved { prepared: Some(prepared), oids, shown })
+        let (oids, text) = self.declared.get(name).cloned().unwrap_or_default();
+        Ok(Saved { prepared: Some(prepared), oids, text })
     }
 
     pub(super) fn bind(&mut self, bind: Bind, held: Held) -> Result<(), Failure> {
@@ -116,7 +115,7 @@ impl Connection<'_> {
             result_formats(&bind.result_formats, columns.len())?;
         }
         let portal = Portal {
-            shown: saved.shown,
+            text: saved.text,
             prepared: saved.prepared,
             formats: bind.result_formats,
             token: CancellationToken::new(),
@@ -220,13 +219,24 @@ impl Connection<'_> {
                 Some(prepared) => {
                     let running = self.start(portal.token.clone());
                     let formats = &portal.formats;
-                    self.session.begin_statement(Some(&portal.shown));
+                    self.session.begin_statement(Some(&portal.text.start));
+                    self.recorder.start();
+                    let example = example_values(&values);
                     portal.state = self.execute_first(&running, &prepared, values, formats, rows_max).await?;
+                    finish_prepared(
+                        &mut self.recorder,
+                        &self.session,
+                        &portal.text,
+                        (&prepared.parameters, &example),
+                        1,
+                    );
                 }
             },
             PortalState::Streaming(source) => {
                 let running = self.start(portal.token.clone());
+                self.recorder.start();
                 portal.state = self.send_some(&running, source, &portal.formats, rows_max).await?;
+                finish_prepared(&mut self.recorder, &self.session, &portal.text, (&[], &[]), 0);
             }
             PortalState::Exhausted(source) => {
                 backend::command_complete(self.wire.output(), &source.complete_tag(0));
@@ -278,6 +288,7 @@ impl Connection<'_> {
                 return Ok(PortalState::Done);
             }
         };
+        self.recorder.note_tag(&tag);
         self.tell_notices();
         backend::command_complete(self.wire.output(), &tag);
         Ok(PortalState::Done)
@@ -294,6 +305,7 @@ impl Connection<'_> {
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, rows_max).await?;
         self.door.counters.rows_sent.add(sent.rows);
+        self.recorder.note_sent(sent.rows);
         self.tell_notices();
         if !sent.is_end {
             backend::portal_suspended(self.wire.output());

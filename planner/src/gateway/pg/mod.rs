@@ -170,7 +170,7 @@ async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bo
     };
     if let Ended::Fatal(error) = ended {
         debug!(%peer, error = %error, "connection refused or ended");
-        door.counters.errors.add(1);
+        door.counters.note_error(&error);
         farewell(&mut wire, &error).await;
     }
 }

@@ -16,6 +16,7 @@ use super::failure::Failure;
 use super::frontend::{Bind, Frame, HEAD_BYTES, Head, Request, Target};
 use super::portal::Saved;
 use super::rows::resolve_formats;
+use crate::gateway::recording::finish_prepared;
 
 /// Fewest executions of a batch. A batch waits for a disk, which takes as long as a few lookups.
 const EXECUTIONS_MIN: usize = 4;
@@ -45,23 +46,26 @@ impl Connection<'_> {
             return Ok(false);
         }
         let declared = match bind.statement.as_str() {
-            "" => self.unnamed.as_ref().map(|saved| (&saved.oids, &saved.shown)),
-            name => self.declared.get(name).map(|(oids, shown)| (oids, shown)),
+            "" => self.unnamed.as_ref().map(|saved| (&saved.oids, &saved.text)),
+            name => self.declared.get(name).map(|(oids, text)| (oids, text)),
         };
         let formats = resolve_formats(&bind.formats, bind.parameters.len());
-        let (Some((oids, shown)), Some(is_described), Ok(Some(is_binary))) =
+        let (Some((oids, text)), Some(is_described), Ok(Some(is_binary))) =
             (declared, ahead.execution_of(bind), formats)
         else {
             return Ok(false);
         };
         let unnamed = self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref());
         let bound = Bound { oids, values: &bind.parameters, is_binary: &is_binary };
+        self.recorder.start();
         let is_done = self
             .session
             .insert_bound(&bind.statement, unnamed, &bound)
             .map_err(|(number, error)| in_parameter(error.into(), "", number))?;
         if is_done {
-            self.session.begin_statement(Some(shown));
+            self.session.begin_statement(Some(&text.start));
+            self.recorder.note_changed(1);
+            finish_prepared(&mut self.recorder, &self.session, text, (&[], &[]), 1);
             let bytes = self.wire.ahead().len() - ahead.rest.len();
             self.wire.consume(bytes);
             self.answer_execution(is_described, "INSERT 0 1");
@@ -100,7 +104,8 @@ impl Connection<'_> {
     pub(super) async fn execute_batch(&mut self, batch: &Batch) -> Result<bool, Failure> {
         let Some(prepared) = &batch.saved.prepared else { return Ok(false) };
         let running = self.start(CancellationToken::new());
-        self.session.begin_statement(Some(&batch.saved.shown));
+        self.session.begin_statement(Some(&batch.saved.text.start));
+        self.recorder.start();
         let counts =
             running.watch(self.wire, self.session.execute_batch(prepared, &batch.parameters, running.token())).await;
         let Some(counts) = counts.map_err(|error| running.explain(error))? else {
@@ -109,6 +114,9 @@ impl Connection<'_> {
             return Ok(false);
         };
         self.batch_max = self.batch_max.max(counts.len() * 3 / 2);
+        self.recorder.note_changed(counts.iter().sum::<usize>() as u64);
+        let values = (&prepared.parameters[..], &batch.parameters[..]);
+        finish_prepared(&mut self.recorder, &self.session, &batch.saved.text, values, counts.len() as u64);
         self.wire.consume(batch.bytes);
         self.tell_notices();
         for (rows, is_described) in counts.into_iter().zip(&batch.is_described) {

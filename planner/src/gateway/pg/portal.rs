@@ -1,8 +1,7 @@
 //! The statements and portals that a connection keeps between messages of the extended protocol.
 
-use std::sync::Arc;
-
 use datafusion::common::ScalarValue;
+use meridian_planner_base::statement_text::KeptText;
 use meridian_planner_session::Prepared;
 use tokio_util::sync::CancellationToken;
 
@@ -16,13 +15,13 @@ pub struct Saved {
     pub(super) prepared: Option<Prepared>,
     /// Parameter types that the client declared; 0 for undeclared ones.
     pub(super) oids: Vec<u32>,
-    /// Text for `pg_stat_activity`.
-    pub(super) shown: Arc<str>,
+    /// Text for `pg_stat_activity` and `pg_stat_statements`.
+    pub(super) text: KeptText,
 }
 
 /// A statement with its parameters, and the state of its execution.
 pub struct Portal {
-    pub(super) shown: Arc<str>,
+    pub(super) text: KeptText,
     pub(super) prepared: Option<Prepared>,
     /// Format codes of the result's columns.
     pub(super) formats: Vec<i16>,

@@ -3,6 +3,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
+use meridian_planner_base::statement_text::split;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::databases::DatabaseAction;
 use meridian_proto::sqlstate::ACTIVE_SQL_TRANSACTION;
@@ -13,6 +14,7 @@ use super::connection::Connection;
 use super::failure::Failure;
 use super::rows::RowSource;
 use super::{backend, copy_in, copy_out};
+use crate::gateway::recording::finish_text;
 
 impl Connection<'_> {
     pub(super) async fn query(&mut self, sql: &str) -> Result<(), Failure> {
@@ -25,14 +27,16 @@ impl Connection<'_> {
             backend::empty_query(self.wire.output());
         }
         let count = statements.len();
-        for (index, statement) in statements.into_iter().enumerate() {
+        for (index, (statement, text)) in statements.into_iter().zip(split(sql, count)).enumerate() {
             if count > 1 {
                 // Repeated for each statement, since a COMMIT among them ends the implicit transaction.
                 self.session.begin_implicit().await;
                 self.implicit = true;
                 check_may_be_among_others(&statement)?;
             }
+            self.recorder.start();
             self.query_statement(statement, index + 1 == count).await?;
+            finish_text(&mut self.recorder, &self.session, text);
         }
         self.end_implicit().await?;
         self.ready();
@@ -56,6 +60,7 @@ impl Connection<'_> {
             // Committed before the command tag is sent, so that a failed commit does not follow a message of success.
             self.end_implicit().await?;
         }
+        self.recorder.note_tag(tag.as_deref().unwrap_or_default());
         self.tell_notices();
         match tag {
             Some(tag) => backend::command_complete(self.wire.output(), &tag),
@@ -78,6 +83,7 @@ impl Connection<'_> {
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, u64::MAX).await?;
         self.door.counters.rows_sent.add(sent.rows);
+        self.recorder.note_sent(sent.rows);
         Ok(source.complete_tag(sent.rows))
     }
 

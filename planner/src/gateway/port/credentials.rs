@@ -12,12 +12,16 @@ use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPE
 use crate::gateway::http::parameter;
 use crate::gateway::pg::Destination;
 
-/// A request without credentials asks for the first superuser without a password, which only a `trust` rule grants.
-pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
-    // Any web page can make a browser post to its own machine, whose clients are trusted by default.
+/// Any web page can make a browser post to its own machine, whose clients are trusted by default.
+pub fn check_not_from_page(head: &Parts) -> Result<(), SqlError> {
     if head.headers.contains_key(ORIGIN) {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "requests from web pages are not accepted"));
     }
+    Ok(())
+}
+
+/// A request without credentials asks for the first superuser without a password, which only a `trust` rule grants.
+pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
     let Some(header) = head.headers.get(AUTHORIZATION) else {
         let user = parameter(&head.uri, "u").unwrap_or_else(|| BOOTSTRAP_NAME.to_owned());
         return Ok((user, parameter(&head.uri, "p").unwrap_or_default()));

@@ -1,5 +1,5 @@
-//! The port of the gRPC and HTTP doors. As on the SQL port, the client chooses TLS and the access rules decide.
-//! Every request is authenticated before its body is read.
+//! The port of the gRPC and HTTP doors, and of the console. As on the SQL port, the client chooses TLS and the access
+//! rules decide. Every request is authenticated before its body is read.
 
 mod credentials;
 mod idle;
@@ -21,6 +21,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
@@ -30,11 +31,11 @@ use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tracing::debug;
 
-use self::credentials::{credentials, destination};
+use self::credentials::{check_not_from_page, credentials, destination};
 use self::idle::{Connections, Usage};
 use super::call::{Caller, producers};
 use super::pg::{Door, HANDSHAKE, Peer};
-use super::{grpc, http, pg};
+use super::{console, grpc, http, pg};
 
 /// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
 const HTTP_IDLE_MAX: Duration = Duration::from_secs(600);
@@ -134,15 +135,38 @@ impl Port {
     }
 
     async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request) -> Response {
-        let (mut head, body) = request.into_parts();
+        let (head, body) = request.into_parts();
         // InfluxDB's clients look for their server without credentials.
         if let Some(response) = http::probes::answer(&self.door, head.uri.path()).await {
             return response;
         }
+        if let Some(response) = console::file(head.uri.path()) {
+            return console::guarded(response);
+        }
+        if head.uri.path() == console::SQL_PATH {
+            return console::response_of(self.answer_console(&peer, head, body).await);
+        }
         let is_grpc =
             head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-        let caller = match self.admit(&peer, &head).await.inspect_err(|_| self.door.counters.errors.add(1)) {
-            Ok(caller) => caller,
+        let is_ingest = !is_grpc && http::is_write(head.uri.path());
+        let response = self.answer_call(&peer, head, body, is_grpc).await;
+        let counters = &self.door.counters;
+        match response.status() {
+            _ if !is_ingest => {}
+            status if status.is_success() => counters.ingest_accepted.add(1),
+            status if status.is_server_error() => counters.ingest_failed.add(1),
+            _ => counters.ingest_rejected.add(1),
+        }
+        response
+    }
+
+    async fn answer_call(&self, peer: &Arc<Peer>, mut head: Parts, body: Body, is_grpc: bool) -> Response {
+        let admitted = match check_not_from_page(&head) {
+            Ok(()) => self.admit(peer, &head).await,
+            Err(error) => Err(error),
+        };
+        let caller = match admitted.inspect_err(|error| self.door.counters.note_error(error)) {
+            Ok(caller) => Arc::new(caller),
             Err(error) if is_grpc => return grpc::status_of(error).into_http(),
             Err(error) => {
                 http::discard(body).await;
@@ -156,19 +180,36 @@ impl Port {
         response
     }
 
-    async fn admit(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Arc<Caller>, SqlError> {
+    async fn answer_console(&self, peer: &Arc<Peer>, head: Parts, body: Body) -> Result<Value, SqlError> {
+        match self.admit_console(peer, &head).await {
+            Ok(caller) => console::run(caller, Request::from_parts(head, body)).await,
+            Err(error) => {
+                self.door.counters.note_error(&error);
+                http::discard(body).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn admit_console(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Caller, SqlError> {
+        let target = console::check_origin(head, peer.encryption.is_some())?;
+        let caller = self.admit(peer, head).await?;
+        console::check_host(&target, &caller).map(|()| caller)
+    }
+
+    async fn admit(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Caller, SqlError> {
         let turn = Arc::clone(&self.turns)
             .try_acquire_owned()
             .map_err(|_| SqlError::new(TOO_MANY_CONNECTIONS, "too many calls at once"))?;
         let (user, password) = credentials(head)?;
-        Ok(Arc::new(Caller {
+        Ok(Caller {
             door: Arc::clone(&self.door),
             permit: self.door.authorize_call(peer, &user, password, &destination(head)?).await?,
             peer: Arc::clone(peer),
             cancel: Arc::default(),
             memory: Mutex::default(),
             _turn: turn,
-        }))
+        })
     }
 }
 

@@ -1,0 +1,158 @@
+// Line charts over time. All times are shown in UTC, as SQL shows them by default.
+
+import { h, svg } from "./dom.js";
+
+/** @typedef {[ms: number, value: number]} Point A value that is not finite interrupts the line. */
+/** @typedef {{ name: string, points: Point[] }} Series Its points are in the order of their times. */
+
+export const SERIES_MAX = 8;
+const MARGIN = { left: 58, right: 18, top: 10, bottom: 24 };
+const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
+const TIME_STEPS = [
+  ...[1, 5, 10, 15, 30].map((seconds) => seconds * 1000),
+  ...[1, 2, 5, 10, 15, 30].map((minutes) => minutes * MINUTE),
+  ...[1, 3, 6, 12].map((hours) => hours * HOUR),
+  ...[1, 2, 7, 14].map((days) => days * DAY),
+];
+
+/** @param {number} ms */
+export const stamp = (ms) => new Date(ms).toISOString().slice(0, 19).replace("T", " ");
+
+/**
+ * The multiples of `step` between two numbers.
+ * @param {number} low
+ * @param {number} high
+ * @param {number} step
+ */
+function multiples(low, high, step) {
+  const first = Math.ceil(low / step);
+  return Array.from({ length: Math.min(50, Math.floor(high / step) - first + 1) }, (_, at) => (first + at) * step);
+}
+
+/**
+ * Round numbers that enclose a range.
+ * @param {number} low
+ * @param {number} high
+ */
+export function valueTicks(low, high) {
+  const rough = (high - low || Math.abs(high) || 4) / 4;
+  const power = 10 ** Math.floor(Math.log10(rough));
+  const step = power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
+  const first = Math.floor(low / step);
+  return multiples((first - 0.5) * step, (Math.max(Math.ceil(high / step), first + 1) + 0.5) * step, step);
+}
+
+/**
+ * At most about `count` round times within a range, with their labels.
+ * @param {number} start
+ * @param {number} end
+ * @param {number} count
+ * @returns {[number, string][]}
+ */
+export function timeTicks(start, end, count) {
+  const rough = (end - start) / count;
+  const step = TIME_STEPS.find((known) => known >= rough);
+  if (step) {
+    /** @param {number} ms */
+    const label = (ms) => (ms % DAY === 0 ? stamp(ms).slice(0, 10) : stamp(ms).slice(11, step < MINUTE ? 19 : 16));
+    return multiples(start, end, step).map((ms) => [ms, label(ms)]);
+  }
+  const months = [1, 2, 3, 6].find((known) => known * 31 * DAY >= rough) ?? 12 * Math.ceil(rough / (365 * DAY));
+  /** @param {number} ms */
+  const month = (ms) => (new Date(ms).getUTCFullYear() - 1970) * 12 + new Date(ms).getUTCMonth();
+  const times = multiples(month(start), month(end), months).map((since) => Date.UTC(1970, since));
+  return times.filter((ms) => ms >= start).map((ms) => [ms, stamp(ms).slice(0, 7)]);
+}
+
+/**
+ * An element that is drawn for its width, and again when that changes.
+ * @param {(width: number) => Node} draw
+ */
+export function fitted(draw) {
+  const element = h("div", "fitted");
+  let drawnWidth = 0;
+  const observer = new ResizeObserver(() => {
+    if (element.clientWidth === 0 || element.clientWidth === drawnWidth) return;
+    drawnWidth = element.clientWidth;
+    element.replaceChildren(draw(drawnWidth));
+  });
+  observer.observe(element);
+  return element;
+}
+
+/**
+ * @param {Series[]} series
+ * @param {{ label: string, height: number, format: (value: number) => string, startsAtZero?: boolean }} options
+ */
+export function lineChart(series, { label, height, format, startsAtZero = false }) {
+  const points = series.flatMap((one) => one.points);
+  const [start, end] = extent(points.map(([ms]) => ms));
+  const [low, high] = extent(points.map(([, value]) => value));
+  const ticks = valueTicks(startsAtZero ? 0 : low, high);
+  const [bottom, top] = extent(ticks);
+  const legend = h("div", "legend");
+  /** @param {number} ms */
+  const showValues = (ms) => {
+    const entries = series.map(({ name, points: own }, at) => {
+      const point = own.find(([when]) => when >= ms) ?? own.at(-1);
+      return h("span", `series-${at}`, h("i", ""), name, h("b", "", format(point?.[1] ?? NaN)));
+    });
+    legend.replaceChildren(...entries, h("time", "", `${stamp(ms)} UTC`));
+  };
+  showValues(end);
+
+  const plot = fitted((width) => {
+    const [right, floor] = [width - MARGIN.right, height - MARGIN.bottom];
+    /** @param {number} ms */
+    const x = (ms) => MARGIN.left + ((ms - start) / (end - start || 1)) * (right - MARGIN.left);
+    /** @param {number} value */
+    const y = (value) => floor - ((value - bottom) / (top - bottom || 1)) * (floor - MARGIN.top);
+    const cursor = svg("line", { class: "cursor", y1: MARGIN.top, y2: floor, x1: -1, x2: -1 });
+    const image = svg("svg", { width, height, role: "img", "aria-label": label }, cursor);
+    for (const tick of ticks) {
+      image.append(svg("line", { class: "grid", x1: MARGIN.left, x2: right, y1: y(tick), y2: y(tick) }));
+      image.append(svg("text", { x: MARGIN.left - 8, y: y(tick) + 4, "text-anchor": "end" }, format(tick)));
+    }
+    for (const [ms, text] of timeTicks(start, end, width / 100).filter(([when]) => x(when) < width - 30)) {
+      image.append(svg("text", { x: x(ms), y: height - 6, "text-anchor": "middle" }, text));
+    }
+    image.append(...series.map((one, at) => svg("path", { class: `line series-${at}`, d: path(one.points, x, y) })));
+    image.addEventListener("pointermove", (event) => {
+      const share = (event.clientX - image.getBoundingClientRect().left - MARGIN.left) / (right - MARGIN.left);
+      const aim = start + share * (end - start);
+      const [nearest] = points.reduce((best, next) =>
+        Math.abs(next[0] - aim) < Math.abs(best[0] - aim) ? next : best,
+      );
+      for (const name of ["x1", "x2"]) cursor.setAttribute(name, String(x(nearest)));
+      showValues(nearest);
+    });
+    image.addEventListener("pointerleave", () => showValues(end));
+    return image;
+  });
+  plot.style.height = `${height}px`;
+  return h("div", "chart", legend, plot);
+}
+
+/**
+ * The least and the greatest finite number; zeros if there is none.
+ * @param {number[]} numbers
+ */
+export function extent(numbers) {
+  const sorted = Float64Array.from(numbers.filter(Number.isFinite)).toSorted();
+  return [sorted[0] ?? 0, sorted.at(-1) ?? 0];
+}
+
+/**
+ * @param {Point[]} points
+ * @param {(ms: number) => number} x
+ * @param {(value: number) => number} y
+ */
+function path(points, x, y) {
+  const steps = points.map(([ms, value], at) => {
+    if (!Number.isFinite(value)) return "";
+    const place = `${x(ms).toFixed(1)} ${y(value).toFixed(1)}`;
+    // A step of no length shows a point without neighbours as a dot.
+    return Number.isFinite(points[at - 1]?.[1]) ? `L${place}` : `M${place}h0`;
+  });
+  return steps.join("");
+}

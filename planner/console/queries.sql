@@ -1,0 +1,82 @@
+-- The queries of the console's page, each below its name. They run as the role that has logged in.
+
+-- view: whoami
+SELECT current_user AS role, current_database() AS database,
+       (SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn AND NOT datistemplate) AS databases
+
+-- view: safety
+SELECT *, now() AS now FROM meridian_information.safety
+
+-- view: nodes
+SELECT n.node_id, n.node_name, n.role, n.state, n.address, n.zone, n.chunks, n.last_copies, l.version, l.started,
+       l.cores, l.cpu_seconds, l.memory_bytes, l.disk_free_bytes, l.disk_bytes, l.statements, l.rows_written,
+       l.rows_read, l.certificate_expires, extract(epoch FROM now()) AS now
+FROM meridian_information.nodes n LEFT JOIN meridian_information.node_load l USING (node_id)
+ORDER BY n.role, n.node_name
+
+-- view: history
+SELECT time, rows_inserted_per_second, statements_per_second, p50_ms, p99_ms
+FROM meridian_information.load_history ORDER BY time
+
+-- view: moves
+SELECT table_schema, table_name, chunk_id, reason, state, array_to_string(from_nodes, ', ') AS from_nodes,
+       array_to_string(to_nodes, ', ') AS to_nodes, bytes_done, bytes_total, count(*) OVER () AS count
+FROM meridian_information.moves ORDER BY state <> 'running', chunk_id LIMIT 8
+
+-- view: hypertables
+SELECT h.hypertable_schema AS schema, h.hypertable_name AS name, h.num_chunks, h.replication_factor,
+       h.compression_enabled, l.rows_written, l.rows_read
+FROM timescaledb_information.hypertables h
+LEFT JOIN (SELECT table_schema, table_name, sum(rows_written) AS rows_written, sum(rows_read) AS rows_read
+           FROM meridian_information.table_load GROUP BY 1, 2) l
+       ON l.table_schema = h.hypertable_schema AND l.table_name = h.hypertable_name
+ORDER BY 1, 2
+
+-- view: size
+SELECT hypertable_size(format('%I.%I', $1, $2)) AS bytes, approximate_row_count(format('%I.%I', $1, $2)) AS rows,
+       sum(number_compressed_chunks) AS compressed, sum(before_compression_total_bytes) AS before,
+       sum(after_compression_total_bytes) AS after
+FROM hypertable_compression_stats(format('%I.%I', $1, $2))
+
+-- view: chunks
+SELECT c.chunk_name, c.range_start, c.range_end, c.range_start_integer, c.range_end_integer, p.primary_node,
+       to_json(p.in_sync) AS in_sync, to_json(p.followers) AS followers, p.live_copies, p.replication_factor
+FROM timescaledb_information.chunks c JOIN meridian_information.placement p ON p.chunk_name = c.chunk_name
+WHERE c.hypertable_schema = $1 AND c.hypertable_name = $2
+ORDER BY c.range_start DESC, c.range_start_integer DESC, p.slot LIMIT 2000
+
+-- view: compressed
+SELECT chunk_name FROM chunk_compression_stats(format('%I.%I', $1, $2)) WHERE compression_status = 'Compressed'
+
+-- view: data_nodes
+SELECT node_name, state FROM meridian_information.nodes WHERE role = 'data' ORDER BY 1
+
+-- view: running
+SELECT pid, usename, datname, application_name, client_addr, state, query,
+       extract(epoch FROM clock_timestamp() - query_start) * 1000 AS ms
+FROM pg_stat_activity WHERE state <> 'idle' AND pid <> pg_backend_pid() ORDER BY query_start LIMIT 100
+
+-- view: cancel
+SELECT pg_cancel_backend($1::int) AS is_sent
+
+-- view: costly
+SELECT *, total_ms / sum(total_ms) OVER () AS share
+FROM meridian_information.statements WHERE queryid IS NOT NULL ORDER BY total_ms DESC LIMIT 50
+
+-- view: jobs
+SELECT j.job_id, j.application_name, j.proc_name, j.hypertable_name, j.schedule_interval, s.job_status,
+       s.last_run_status, s.last_run_started_at, s.next_start, s.total_runs, s.total_failures, now() AS now
+FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats s USING (job_id) ORDER BY 1
+
+-- view: job_errors
+SELECT job_id, proc_name, finish_time, sqlerrcode, err_message, now() AS now
+FROM timescaledb_information.job_errors ORDER BY finish_time DESC LIMIT 50
+
+-- view: schema
+SELECT n.nspname AS schema, c.relname AS name, format('%I.%I', n.nspname, c.relname) AS quoted,
+       json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(a.atttypid, a.atttypmod))
+                ORDER BY a.attnum) AS columns
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
+WHERE c.relkind IN ('r', 'v', 'm', 'p') AND a.attnum > 0 AND NOT a.attisdropped
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', '_timescaledb_internal', 'timescaledb_experimental')
+GROUP BY 1, 2, 3 ORDER BY n.nspname LIKE '%\_information', 1, 2

@@ -1,0 +1,129 @@
+//! Runs the SQL of a request, and gives its last result as JSON. Values are the texts that psql would show.
+
+use arrow::array::RecordBatch;
+use bytes::BytesMut;
+use datafusion::scalar::ScalarValue;
+use futures::TryStreamExt;
+use meridian_pgtypes::{Encoder, Format};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::statement_text::split;
+use meridian_planner_syntax::positions::locate;
+use serde_json::{Value, json};
+
+use crate::gateway::call::Call;
+use crate::gateway::recording::finish_text;
+
+/// Most rows of a result. A browser gets slow with more.
+const ROWS_MAX: usize = 10_000;
+/// Memory of a result's values, beyond which it is cut.
+const BYTES_MAX: usize = 16 << 20;
+const NOTICES_MAX: usize = 100;
+
+pub enum Work {
+    /// A query of the page. It is left out of the statistics, which it would fill.
+    View(&'static str, Vec<ScalarValue>),
+    /// One EXPLAIN, which the statistics leave out as well.
+    Plan(String),
+    /// Statements of the user, which are one transaction.
+    Script(String),
+}
+
+#[derive(Default)]
+struct Table {
+    columns: Vec<OutputColumn>,
+    rows: Vec<Value>,
+    bytes: usize,
+    is_cut: bool,
+    /// The command tag of a statement without rows.
+    tag: Option<String>,
+}
+
+impl Work {
+    pub async fn run(self, call: &mut Call) -> Result<Value, SqlError> {
+        let table = match self {
+            Self::View(sql, parameters) => run_one(call, sql, parameters).await?,
+            Self::Plan(sql) => run_one(call, &sql, Vec::new()).await?,
+            Self::Script(sql) => run_script(call, &sql).await.map_err(|error| locate(error, &sql))?,
+        };
+        let columns: Vec<_> =
+            table.columns.iter().map(|of| json!({ "name": of.name, "type": of.type_oid() })).collect();
+        let notices = call.session.take_notices().into_iter().take(NOTICES_MAX);
+        let notices: Vec<_> = notices.map(|notice| format!("{}: {}", notice.severity, notice.message)).collect();
+        let mut body = json!({ "columns": columns, "isCut": table.is_cut, "tag": table.tag, "notices": notices });
+        body["rows"] = Value::Array(table.rows);
+        Ok(body)
+    }
+}
+
+async fn run_one(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<Table, SqlError> {
+    call.session.begin_statement(Some(sql));
+    let outcome = call.start(sql, parameters).await?;
+    collect(outcome, call.session.format(), true).await
+}
+
+async fn run_script(call: &mut Call, sql: &str) -> Result<Table, SqlError> {
+    call.session.begin_statement(Some(sql));
+    let statements = call.parse(sql)?;
+    let (count, mut table) = (statements.len(), Table::default());
+    if count > 1 {
+        call.session.begin_implicit().await;
+    }
+    for (index, (statement, text)) in statements.into_iter().zip(split(sql, count)).enumerate() {
+        call.door.counters.statements.add(1);
+        call.recorder.start();
+        let outcome = call.session.run(statement, call.cancel.clone()).await?;
+        table = collect(outcome, call.session.format(), index + 1 == count).await?;
+        call.recorder.note_sent(table.rows.len() as u64);
+        call.recorder.note_tag(table.tag.as_deref().unwrap_or_default());
+        finish_text(&mut call.recorder, &call.session, text);
+    }
+    call.session.end_implicit(true).await?;
+    Ok(table)
+}
+
+/// A result that is shown ends where it is cut. Others run to their end, since their functions may have effects.
+async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<Table, SqlError> {
+    let (columns, mut rows) = match outcome {
+        Outcome::Rows { columns, rows, .. } | Outcome::CopyOut { columns, rows, .. } => (columns, rows),
+        Outcome::Done { tag } => return Ok(Table { tag: Some(tag), ..Table::default() }),
+        Outcome::Empty => return Ok(Table::default()),
+        Outcome::CopyIn(_) => return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port")),
+    };
+    let mut table = Table { columns, ..Table::default() };
+    while !table.is_cut
+        && let Some(batch) = rows.try_next().await?
+    {
+        if is_shown {
+            table.add(&batch, &format);
+        }
+    }
+    Ok(table)
+}
+
+impl Table {
+    fn add(&mut self, batch: &RecordBatch, format: &Format) {
+        let columns = self.columns.iter().zip(batch.columns());
+        let encoders: Vec<_> = columns
+            .map(|(of, array)| Encoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()))
+            .collect();
+        let mut text = BytesMut::new();
+        for row in 0..batch.num_rows() {
+            if self.rows.len() == ROWS_MAX || self.bytes > BYTES_MAX {
+                self.is_cut = true;
+                return;
+            }
+            let cells = encoders.iter().map(|encoder| {
+                text.clear();
+                let value = (!encoder.is_null(row)).then(|| {
+                    encoder.text(row, &mut text);
+                    String::from_utf8_lossy(&text).into_owned()
+                });
+                self.bytes += size_of::<Value>() + text.len();
+                Value::from(value)
+            });
+            let cells = cells.collect();
+            self.rows.push(Value::Array(cells));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The console's path for SQL, and who may use it. `.ci/console` tests its page in a browser.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+
+use crate::common::Node;
+
+/// Sends a request with these lines of its head. Returns the head and the body of the answer.
+fn send(node: &Node, head: &[&str], body: &str) -> (String, String) {
+    let mut stream = TcpStream::connect(node.grpc_address()).unwrap();
+    write!(stream, "{}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", head.join("\r\n"), body.len())
+        .unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.to_owned(), body.to_owned())
+}
+
+/// A request of a page that was loaded from `origin`, to `host`. `login` is `role:password`.
+fn post(node: &Node, [host, origin]: [&str; 2], login: &str, request: &Value) -> Value {
+    let lines = [format!("Host: {host}"), format!("Origin: {origin}"), format!("Authorization: Token {login}")];
+    let (head, body) =
+        send(node, &["POST /console/sql HTTP/1.1", &lines[0], &lines[1], &lines[2]], &request.to_string());
+    assert!(!head.contains("www-authenticate") && !head.contains("access-control"), "{head}");
+    serde_json::from_str(&body).unwrap()
+}
+
+fn ask(node: &Node, login: &str, request: &Value) -> Value {
+    post(node, ["localhost:1", "http://localhost:1"], login, request)
+}
+
+#[tokio::test]
+async fn every_query_of_the_page_runs() {
+    let node = Node::start();
+    let (head, page) = send(&node, &["GET /console/ HTTP/1.1", "Host: localhost"], "");
+    assert!(head.contains("frame-ancestors 'none'") && page.contains("main.js"), "{head}");
+    let script = "CREATE TABLE m (time timestamptz NOT NULL, v int) WITH (tsdb.hypertable); \
+                  INSERT INTO m VALUES ('2024-01-01', NULL); SELECT * FROM m";
+    let result = ask(&node, "meridian:", &json!({ "sql": script }));
+    assert_eq!(result["rows"], json!([["2024-01-01 00:00:00+00", null]]), "{result}");
+    for query in include_str!("../../../planner/console/queries.sql").split("\n-- view: ").skip(1) {
+        let (name, sql) = query.split_once('\n').unwrap();
+        let parameters = match (sql.contains("$1"), sql.contains("$2")) {
+            (_, true) => vec!["public", "m"],
+            (true, false) => vec!["0"],
+            (false, false) => Vec::new(),
+        };
+        let result = ask(&node, "meridian:", &json!({ "view": name, "parameters": parameters }));
+        assert!(result["rows"].is_array(), "{name}: {result}");
+    }
+    let counted = node.connect().await.one("SELECT count(*) FROM pg_stat_statements").await;
+    assert_eq!(counted, "3", "only the statements of the editor count");
+
+    let long = ask(&node, "meridian:", &json!({ "sql": "SELECT generate_series(1, 20000)" }));
+    assert_eq!((long["rows"].as_array().unwrap().len(), &long["isCut"]), (10_000, &json!(true)));
+    let failed = ask(&node, "meridian:", &json!({ "sql": "DELETE FROM m; SELECT nothing" }));
+    assert_eq!((&failed["sqlstate"], &failed["position"]), (&json!("42703"), &json!(23)));
+    assert_eq!(ask(&node, "meridian:", &json!({ "sql": "SELECT count(*) FROM m" }))["rows"], json!([["1"]]));
+    assert_eq!(ask(&node, "meridian:", &json!({ "view": "none" }))["sqlstate"], "08P01");
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn other_sites_cannot_use_trust_and_roles_keep_their_limits() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules = folder.path().join("rules");
+    std::fs::write(&rules, "host all meridian all trust\nhost all app all scram-sha-256\n").unwrap();
+    let node = Node::start_with(&["--set", &format!("sql.access_rules={}", rules.display())]);
+    let sql = node.connect().await;
+    sql.run("CREATE ROLE app LOGIN PASSWORD 'secret'; CREATE TABLE hidden (v int)").await;
+    let (drop, who) = (json!({ "sql": "DROP TABLE hidden" }), json!({ "sql": "SELECT current_user" }));
+    let named = ["db.example:1", "http://db.example:1"];
+    for site in
+        [["localhost:1", "http://db.example"], ["localhost:1", "http://localhost:2"], ["localhost:1", "null"], named]
+    {
+        assert_eq!(post(&node, site, "meridian:any", &drop)["sqlstate"], "42501", "{site:?}");
+    }
+    let (_, without_origin) = send(&node, &["POST /console/sql HTTP/1.1", "Host: localhost"], &drop.to_string());
+    assert!(without_origin.contains("42501"), "{without_origin}");
+    assert_eq!(post(&node, named, "app:secret", &who)["rows"], json!([["app"]]));
+    assert_eq!(post(&node, ["[::1]:1", "http://[::1]:1"], "meridian:", &who)["rows"], json!([["meridian"]]));
+    assert_eq!(ask(&node, "app:wrong", &who)["sqlstate"], "28P01");
+    assert_eq!(ask(&node, "other:", &who)["sqlstate"], "28000");
+    assert_eq!(ask(&node, "app:secret", &drop)["sqlstate"], "42501");
+
+    let plan = |role| json!({ "explain": "SELECT * FROM hidden", "role": role });
+    assert!(ask(&node, "meridian:", &plan("meridian"))["rows"].is_array());
+    assert_eq!(ask(&node, "meridian:", &plan("app"))["sqlstate"], "42501", "a plan has the privileges of its role");
+    assert_eq!(ask(&node, "app:secret", &plan("meridian"))["sqlstate"], "42501");
+    for explained in ["SELECT 1; DROP TABLE hidden", "ANALYZE INSERT INTO hidden VALUES (1)"] {
+        assert_eq!(ask(&node, "meridian:", &json!({ "explain": explained, "role": "meridian" }))["sqlstate"], "42601");
+    }
+    assert_eq!(sql.one("SELECT count(*) FROM hidden").await, "0");
+}
