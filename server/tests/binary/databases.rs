@@ -95,10 +95,11 @@ async fn a_session_sees_only_its_database() {
     let main = node.connect().await;
     main.run("CREATE DATABASE a").await;
     let (a, empty) = (Sql::connect_to(node.sql_port(), "a").await, Sql::connect_to(node.sql_port(), "postgres").await);
+    // The two views that are left out cover the whole cluster, and grow with time.
     let catalogs = empty
         .rows(
-            "SELECT schemaname || '.' || viewname FROM pg_views UNION
-        SELECT schemaname || '.' || tablename FROM pg_tables UNION
+            "SELECT schemaname || '.' || viewname FROM pg_views WHERE viewname NOT IN ('load_history', 'statements')
+        UNION SELECT schemaname || '.' || tablename FROM pg_tables UNION
         SELECT 'timescaledb_information.' || unnest(ARRAY['hypertables', 'chunks', 'jobs', 'job_stats', 'dimensions',
             'continuous_aggregates', 'compression_settings']) ORDER BY 1",
         )
