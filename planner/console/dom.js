@@ -97,7 +97,7 @@ export async function repeat(signal, pauseMs, step) {
 }
 
 /**
- * An element that keeps itself up to date. After a failure it shows the error, and never an answer that may be stale.
+ * An element that keeps itself up to date. It fades while an answer is overdue, and shows the error after a failure.
  * @param {AbortSignal} signal
  * @param {number} pauseMs
  * @param {() => Promise<Child[]>} build
@@ -107,7 +107,9 @@ export function live(signal, pauseMs, build, className = "scroll") {
   const element = h("div", className, empty("Loading …"));
   let shown = "";
   void repeat(signal, pauseMs, async () => {
+    element.ariaBusy = "true";
     const next = h("div", "", ...(await build().catch((error) => [problem(error)])));
+    element.ariaBusy = "false";
     // A replacement would swallow a click that has begun, or a selection that is about to be copied.
     const selection = getSelection();
     const isInUse = element.matches(":active") || (!selection?.isCollapsed && selection?.containsNode(element, true));

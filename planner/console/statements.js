@@ -38,7 +38,7 @@ function running(rows, cancel) {
   if (rows.length === 0) return empty("No statement is running.");
   return table(rows, [
     ["Statement", (row) => h("code", { title: row.query }, row.query), "wide"],
-    ["Role", (row) => h("span", "", row.usename, " ", muted(row.datname))],
+    ["Role", (row) => h("span", "", row.usename, " ", muted(`in ${row.datname}`))],
     ["Client", (row) => h("span", "", row.application_name, " ", muted(row.client_addr))],
     ["State", (row) => badge(row.state === "active" ? "good" : "warn", row.state)],
     ["For", (row) => duration(Math.max(number(row.ms), 0)), "number"],
@@ -65,7 +65,7 @@ function costly(rows, choose) {
   };
   return table(rows, [
     ["Statement", (row) => h("code", { title: row.query }, row.query), "wide"],
-    ["Role", (row) => h("span", "", row.role_name, " ", muted(row.database_name))],
+    ["Role", (row) => h("span", "", row.role_name, " ", muted(`in ${row.database_name}`))],
     ["Share of time", (row) => meter(number(row.share), percent(number(row.share)))],
     ["Calls", (row) => short(number(row.calls)), "number"],
     ["Rows", (row) => short(number(row.rows)), "number"],

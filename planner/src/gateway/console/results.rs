@@ -59,7 +59,8 @@ impl Work {
 async fn run_one(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<Table, SqlError> {
     call.session.begin_statement(Some(sql));
     let outcome = call.start(sql, parameters).await?;
-    collect(outcome, call.session.format(), true).await
+    // The page reads the times in a result, so the role's styles must not apply.
+    collect(outcome, Format::default(), true).await
 }
 
 async fn run_script(call: &mut Call, sql: &str) -> Result<Table, SqlError> {

@@ -1,0 +1,259 @@
+// The console in headless Chromium, against a real cluster. The tests run in order, and the last ones kill nodes.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { chromium } from "playwright-core";
+
+import { BINARY, Cluster, ready, run } from "./cluster.js";
+
+/** @import { AddressInfo } from "node:net" */
+/** @import { Browser, Page } from "playwright-core" */
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+const cluster = new Cluster();
+/** @type {Browser} */
+let browser;
+/** @type {Page} */
+let page;
+/** Errors of scripts, violations of the content policy, dialogs, and requests to other hosts. */
+const faults = /** @type {string[]} */ ([]);
+
+before(async () => {
+  await cluster.start();
+  // Only the test's own name resolves, and it stands for a site that points its name at the user's machine.
+  const args = [
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP other.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ];
+  browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
+  page = await open(cluster.nodes.an1.console);
+  await logIn(page, "meridian", "");
+});
+
+after(async () => {
+  await browser?.close();
+  await cluster.stop();
+});
+
+/** @param {string} url */
+async function open(url) {
+  const opened = await browser.newPage({ viewport: { width: 1360, height: 860 }, ignoreHTTPSErrors: true });
+  opened.setDefaultTimeout(60_000);
+  opened.on("pageerror", (error) => faults.push(error.message));
+  opened.on("dialog", (dialog) => faults.push(dialog.message()));
+  opened.on(
+    "console",
+    (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()),
+  );
+  opened.on(
+    "request",
+    (request) => new URL(request.url()).origin === new URL(url).origin || faults.push(request.url()),
+  );
+  await opened.goto(url);
+  return opened;
+}
+
+/** @type {(on: Page, role: string, password: string) => Promise<void>} */
+async function logIn(on, role, password) {
+  await on.getByLabel("Role").fill(role);
+  await on.getByLabel("Password").fill(password);
+  await on.getByRole("button", { name: "Log in" }).click();
+}
+
+/** @type {(title: string, on?: Page) => Promise<void>} */
+const visit = (title, on = page) => on.getByRole("link", { name: title }).click();
+/** @type {(selector: string, text: string | RegExp, on?: Page) => Promise<void>} */
+const sees = (selector, text, on = page) => on.locator(selector, { hasText: text }).first().waitFor();
+
+/** @type {(sql: string, on?: Page) => Promise<void>} */
+async function enter(sql, on = page) {
+  await visit("SQL", on);
+  await on.getByLabel("SQL").fill(sql);
+  await on.getByRole("button", { name: "Run" }).click();
+}
+
+/** @param {string} name */
+async function shoot(name) {
+  for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
+    await page.emulateMedia({ colorScheme });
+    await page.screenshot({
+      path: join(process.env.SCREENSHOTS ?? cluster.folder, `${name}-${colorScheme}.png`),
+      fullPage: true,
+    });
+  }
+}
+
+test("the overview shows nodes, load and the last backup", async () => {
+  await sees(".tile", /data node be lost\?Yes/);
+  await sees(".tile", /access node be lost\?Yes/);
+  await sees(".tile", /Last backupNone/);
+  await cluster.sql("CALL backup_cluster()");
+  await sees(".tile", /Last backup.* ago/);
+  await sees("tr", /dn3.*active\d+ %.*free/);
+  await sees(".legend", /rows\/s[1-9]/);
+  await shoot("overview");
+});
+
+test("the map has a box for each copy of a chunk", async () => {
+  await visit("Hypertables");
+  await sees("tr", /public\.readings.* ×/);
+  await page.locator("rect.compressed").first().waitFor();
+  const chunks = Number(await cluster.sql("SELECT count(*) FROM show_chunks('readings')"));
+  assert.equal(await page.locator("rect.chunk").count(), 2 * chunks);
+  await shoot("hypertables");
+  await page.getByRole("button", { name: "public.steps" }).click();
+  await sees("svg text", /^400$/);
+});
+
+test("a statement on another access node is canceled, and a costly one has its plan", async () => {
+  await visit("Statements");
+  const sleeper = assert.rejects(cluster.sql("SELECT pg_sleep(600)"), /canceling statement/);
+  await sees("tr", "pg_sleep(600)");
+  await sees("tr", "SELECT max(power) FROM readings WHERE turbine = $1");
+  await shoot("statements");
+  await page.locator("tr", { hasText: "pg_sleep(600)" }).getByRole("button", { name: "Cancel" }).click();
+  await sleeper;
+  await page.locator("tr", { hasText: "SELECT max(power)" }).getByRole("button", { name: "Plan" }).click();
+  await sees("dialog pre", "Remote Scan");
+  await shoot("plan");
+  await page.keyboard.press("Escape");
+});
+
+test("jobs show their errors", async () => {
+  await visit("Jobs");
+  await sees("tr", /Hourly shares.*failed/);
+  await sees("tr", "division by zero");
+  await shoot("jobs");
+});
+
+test("the editor draws a result with a time column, and cancels its own statement", async () => {
+  await enter(`SELECT time_bucket('3 hours', time) AS time, site, round(avg(power)::numeric, 1) AS power
+FROM readings
+WHERE time < now() - INTERVAL '3 hours'
+GROUP BY 1, 2
+ORDER BY 1, 2`);
+  await sees(".legend", /coast.*hills.*plain/);
+  await page.locator("path.series-2").waitFor();
+  await page.locator("summary", { hasText: "readings" }).click();
+  await sees(".tree button", "turbineinteger");
+  await shoot("editor");
+
+  await enter("SELECT pg_sleep(601)");
+  const count = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(601)'";
+  while ((await cluster.sql(count)) !== "1");
+  await page.getByRole("button", { name: "Cancel" }).click();
+  await sees(".problem", "Canceled");
+  while ((await cluster.sql(count)) !== "0");
+  await enter("SELECT nothing");
+  await sees(".problem", "42703");
+});
+
+test("names and values stay text, in the page and in the download", async () => {
+  await cluster.sql(
+    `CREATE TABLE "${MARKUP}" (time timestamptz NOT NULL, "=${MARKUP}" text, n int) WITH (tsdb.hypertable)`,
+    `INSERT INTO "${MARKUP}" VALUES ('2024-01-01', '${MARKUP}', -1), ('2024-01-02', '=1+1,"a"', NULL),
+       ('2024-01-03', ' @x', 2), ('2024-01-04', '', 3)`,
+  );
+  await enter(`SELECT * FROM "${MARKUP}" ORDER BY time`);
+  await sees("td", MARKUP);
+  await sees(".legend", MARKUP);
+  const [download] = await Promise.all([page.waitForEvent("download"), page.getByText("Download CSV").click()]);
+  assert.deepEqual(readFileSync(await download.path(), "utf8").split("\r\n"), [
+    `"time","'=${MARKUP}","n"`,
+    `"2024-01-01 00:00:00+00","${MARKUP}",-1`,
+    `"2024-01-02 00:00:00+00","'=1+1,""a""",`,
+    `"2024-01-03 00:00:00+00","' @x",2`,
+    `"2024-01-04 00:00:00+00","",3`,
+    "",
+  ]);
+  for (const title of ["Hypertables", "Statements"]) {
+    await visit(title);
+    await sees("td", MARKUP);
+    assert.equal(await page.locator("main img").count(), 0);
+  }
+  await cluster.sql(`DROP TABLE "${MARKUP}"`);
+});
+
+test("another site can neither post to the console, nor frame it, nor lend it its name", async (t) => {
+  const { console: url } = cluster.nodes.an1;
+  const site = createServer((_, response) =>
+    response.setHeader("content-type", "text/html").end(`<iframe src="${url}">`),
+  );
+  await once(site.listen(0, "127.0.0.1"), "listening");
+  t.after(() => site.close());
+  const other = await browser.newPage();
+  await other.goto(`http://127.0.0.1:${/** @type {AddressInfo} */ (site.address()).port}/`);
+  assert.equal(await other.frameLocator("iframe").getByText("Log in").count(), 0);
+  const body = JSON.stringify({ sql: "CREATE TABLE planted ()" });
+  await other.evaluate(
+    (request) => fetch(request.url, { method: "POST", mode: "no-cors", body: request.body }).catch(() => {}),
+    { url: `${url}sql`, body },
+  );
+  await other.goto(url.replace("127.0.0.1", "other.test"));
+  await logIn(other, "meridian", "");
+  await sees(".problem", "trusts nobody under the host name", other);
+  await other.close();
+  assert.equal(await cluster.sql("SELECT to_regclass('planted') IS NULL"), "t");
+});
+
+test("a node with certificates wants TLS and the password, and a role keeps its privileges", async () => {
+  const certs = join(cluster.folder, "certs");
+  await run(BINARY, ["cert", "setup", `--dir=${certs}`, "--node=secure=127.0.0.1"]);
+  const node = await cluster.add("secure", `--certs=${join(certs, "secure")}`);
+  await ready(node);
+  const password = readFileSync(join(certs, "meridian/password"), "utf8").trim();
+  const plain = await open(node.console.replace("https:", "http:"));
+  await logIn(plain, "meridian", password);
+  await sees(".problem", "no encryption", plain);
+  const secure = await open(node.console);
+  await logIn(secure, "meridian", "wrong");
+  await sees(".problem", "28P01", secure);
+  await logIn(secure, "meridian", password);
+  await enter("CREATE ROLE reader LOGIN PASSWORD 'grüß'; CREATE TABLE hidden (v int)", secure);
+  await sees("p", "CREATE TABLE in", secure);
+  await secure.getByRole("button", { name: "Log out" }).click();
+  await logIn(secure, "reader", "grüß");
+  await enter("SELECT * FROM hidden", secure);
+  await sees(".problem", "permission denied for table hidden", secure);
+  assert.doesNotMatch(
+    await secure.evaluate(() => JSON.stringify([sessionStorage, localStorage, document.cookie])),
+    /grüß/,
+  );
+  await Promise.all([plain.close(), secure.close()]);
+});
+
+test("the pages follow the death of a data node and the repair", async () => {
+  await visit("Overview");
+  cluster.nodes.dn2.child.kill("SIGKILL");
+  await sees("tr", /dn2.*down/);
+  await sees(".tile", /data node be lost\?No/);
+  await shoot("node-down");
+  await visit("Hypertables");
+  await page.locator("rect.lacking").first().waitFor();
+  await shoot("map-node-down");
+  await visit("Overview");
+  await sees("tr", /public\.readings.*repair/);
+  await shoot("repair");
+  await sees(".tile", /data node be lost\?Yes/);
+});
+
+test("without a quorum the console says so, and the admin port still shows the node", async () => {
+  cluster.nodes.an3.child.kill("SIGKILL");
+  await sees(".tile", /access node be lost\?NoVoters alive: 2 of 3/);
+  cluster.nodes.an2.child.kill("SIGKILL");
+  await sees(".problem", "reaches no quorum");
+  await page.locator(".tile").first().waitFor({ state: "detached" });
+  await shoot("no-quorum");
+  assert.deepEqual(faults, []);
+  await page.goto(`http://${cluster.nodes.an1.admin}/`);
+  await sees("td", "no quorum");
+  await shoot("admin");
+  await visit("Open the console");
+  await sees("button", "Log in");
+  await shoot("login");
+});
