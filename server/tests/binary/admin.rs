@@ -4,7 +4,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Certs, Cluster, Node, NodeSpec, Port, meridian, run};
+use crate::common::{Certs, Cluster, Node, NodeSpec, Port, binary, meridian, run};
 
 #[tokio::test]
 async fn metrics_count_what_happened() {
@@ -59,6 +59,23 @@ fn the_end_of_a_certificate_is_in_the_log_the_metrics_and_the_status() {
     assert!(node.get("/metrics").unwrap().1.contains("_expiry_timestamp_seconds{certificate=\"node\"}"));
     let status = certs.meridian(&format!("cluster status --certs certs/meridian --cluster {}", node.cluster_address()));
     assert_eq!(status.stdout.matches("9 days left").count(), 2, "{status:?}");
+}
+
+#[test]
+fn a_certificate_from_the_future_invites_a_restart_and_one_of_version_1_is_explained() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = r#"
+        LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=+2d "$0" cert setup --node n1=127.0.0.1
+        start() { "$0" start "$@" 2>&1 || echo "exit $?"; }
+        start --certs certs/n1
+        openssl req -new -newkey rsa:2048 -nodes -keyout old.key -subj /CN=old -out old.csr
+        openssl x509 -req -in old.csr -key old.key -out old.crt
+        start --set sql.certificate=old.crt --set sql.key=old.key"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).arg(binary().get_program()).current_dir(&folder);
+    let output = run(shell);
+    assert!(output.stdout.contains("is the clock right?\nexit 1\n"), "{output:?}");
+    assert!(output.stdout.contains("old.crt: it is older than version 3"), "{output:?}");
 }
 
 #[test]

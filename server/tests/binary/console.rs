@@ -62,6 +62,18 @@ async fn every_query_of_the_page_runs() {
     node.assert_no_panic();
 }
 
+#[test]
+fn the_console_does_not_open_ingest_to_pages_and_refusals_are_counted() {
+    let node = Node::start();
+    let head = ["POST /write HTTP/1.1", "Host: localhost", "Origin: http://localhost"];
+    assert!(send(&node, &head, "m v=1").0.starts_with("HTTP/1.1 403"));
+    assert!(send(&node, &head[..2], "m v=1").0.starts_with("HTTP/1.1 204"));
+    let metrics = node.get("/metrics").unwrap().1;
+    for counted in [r#"{result="accepted"} 1"#, r#"{result="rejected"} 1"#, r#"{result="failed"} 0"#] {
+        assert!(metrics.contains(counted), "{metrics}");
+    }
+}
+
 #[tokio::test]
 async fn other_sites_cannot_use_trust_and_roles_keep_their_limits() {
     let folder = tempfile::tempdir().unwrap();
