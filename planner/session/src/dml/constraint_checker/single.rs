@@ -31,18 +31,21 @@ impl ConstraintChecker {
         let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         let change = SingleChange { table, chunk, lock, come, stamp };
-        if is_all && self.writes.change_at_once(&change).await? {
-            return Ok(());
-        }
-        cancellable(&self.cancel, self.writes.lock(chunk, change.lock.clone(), snapshot.ts, self.wait)).await?;
-        if !is_all && self.may_write_late {
-            // The lock may have waited for a schema change. Only this statement could still be repeated.
-            let (.., view) = cancellable(&self.cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
-            if view.has_definitions_of(&snapshot.view) {
-                return Ok(self.writes.change_late(change)?);
+        if !(is_all && self.writes.change_at_once(&change).await?) {
+            cancellable(&self.cancel, self.writes.lock(chunk, change.lock.clone(), snapshot.ts, self.wait)).await?;
+            match !is_all && self.may_write_late && self.definitions_stand(snapshot).await? {
+                true => self.writes.change_late(change)?,
+                false => self.writes.change(table, gone, come, stamp, is_all).await?,
             }
         }
-        Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
+        self.gateway.activity.usage.note_change(table, 1, come.num_rows() as u64);
+        Ok(())
+    }
+
+    /// A lock may have waited for a schema change. Only the running statement could still be repeated.
+    async fn definitions_stand(&self, snapshot: &StatementSnapshot) -> Result<bool, SqlError> {
+        let (.., view) = cancellable(&self.cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
+        Ok(view.has_definitions_of(&snapshot.view))
     }
 
     /// The locks for a change of one row; `None` if it changes a key. Each key has all dimensions, so the row then
