@@ -151,6 +151,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false, "Sets the number of copies of each chunk of a new hypertable.";
     "TimeZone" = "UTC", Kind::TimeZone, true, "Sets the time zone for displaying and interpreting time stamps.";
     "transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the current transaction's isolation level.";
+    "transaction_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Limits the duration of a transaction in PostgreSQL 17; here only 0.";
     "transaction_read_only" = "off", Kind::Bool, false, "Sets the current transaction's read-only status.";
     "autovacuum" = "off", Kind::Fixed, false, "Starts the autovacuum subprocess; segments are compacted instead.";
     "shared_buffers" = "16384", Kind::Fixed, false, "Sets the number of shared memory buffers; caches are those of data nodes.";
@@ -248,7 +249,10 @@ impl Settings {
     }
 
     fn find(&self, key: &str) -> Option<String> {
-        if self.transaction.is_none() && key.starts_with("transaction_") && BY_NAME.contains_key(key) {
+        if self.transaction.is_none()
+            && key.starts_with("transaction_")
+            && BY_NAME.contains_key(&*format!("default_{key}"))
+        {
             return self.find(&format!("default_{key}"));
         }
         let set = self.current.get(key).or_else(|| self.start.get(key));
@@ -547,6 +551,7 @@ fn check_kept(key: &str, value: String) -> Result<String, SqlError> {
     let locale = value.split('.').next().unwrap_or_default();
     let is_kept = match key {
         "array_nulls" => value == "on",
+        "transaction_timeout" => value == "0",
         "backslash_quote" => value != "off",
         "default_table_access_method" => value == "heap",
         "password_encryption" => value != "md5",
