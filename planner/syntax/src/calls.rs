@@ -15,7 +15,7 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 25] = [
+pub const PROCEDURES: [&str; 26] = [
     "add_columnstore_policy",
     "attach_chunk",
     "backup_cluster",
@@ -36,6 +36,7 @@ pub const PROCEDURES: [&str; 25] = [
     "recompress_chunk",
     "remove_columnstore_policy",
     "restore_cluster",
+    "restore_continuous_aggregate",
     "restore_table",
     "run_job",
     "split_chunk",

@@ -1,46 +1,171 @@
-//! Fills continuous aggregates. A refresh computes them from the copied rows. Buckets whose rows the source has
-//! already dropped exist only in the source's aggregate, so they are copied from there.
+//! Fills continuous aggregates. Their stored rows are copied and checked like those of a table, since the raw rows of
+//! old buckets may be gone. Each then gets the source's watermark, and its stale times.
 
-use indicatif::ProgressBar;
-use tokio_postgres::Error;
+use meridian_proto::continuous::TimeSet;
+use meridian_proto::time::{TimeRange, TimeUs};
+use serde_json::json;
+use tokio_postgres::{Client, Error};
 
-use super::connection::{first_row, literal};
-use super::ledger::Entry;
-use super::plan::Aggregate;
-use super::rows::{Lane, pipe};
+use super::connection::{Tried, first_row, literal};
+use super::ledger::{Entry, Ledger};
+use super::plan::{Aggregate, Step, Table};
+use super::rows::{self, Lane};
+use super::schema;
+use super::source::Source;
+use crate::failure::Failure;
 
-/// Returns the number of copied rows; `None` if the target has refused the aggregate's definition.
-pub async fn fill(lane: &Lane, aggregate: &Aggregate) -> Result<Option<u64>, Error> {
-    let store = format!(
-        "SELECT quote_ident(materialization_hypertable_schema), quote_ident(materialization_hypertable_name)
-         FROM timescaledb_information.continuous_aggregates WHERE {}",
+/// TimescaleDB's lists of stale times: a table, its column for an aggregate's id, and the first and last stale time.
+const LOGS: [(&str, &str, &str); 3] = [
+    ("materialization_invalidation_log", "materialization_id", "lowest_modified_value, greatest_modified_value"),
+    ("materialization_ranges", "materialization_id", "lowest_modified_value, greatest_modified_value"),
+    ("jobs_refresh_ranges", "materialization_id", "start_range, end_range"),
+];
+/// TimescaleDB writes open ends as its least and greatest timestamps, or as values beyond them.
+const FINITE_US: std::ops::Range<i64> = -210_866_803_199_999_999..9_000_000_000_000_000_000;
+
+/// The hypertable in which the target stores an aggregate.
+struct Store {
+    name: String,
+    bucket: String,
+}
+
+/// Returns one sentence for each aggregate that lacks rows of the source.
+pub async fn fill(
+    source: &Source,
+    lanes: &[Lane],
+    ledger: &Ledger,
+    aggregates: &[Aggregate],
+) -> Result<Vec<String>, Failure> {
+    let (lane, mut tables, mut stores) = (&lanes[0], Vec::new(), Vec::new());
+    let is_due = |aggregate: &Aggregate| !ledger.has(&Entry::Aggregate(aggregate.name.clone()));
+    for aggregate in aggregates {
+        let store = store_of(&lane.target, aggregate).await?;
+        if is_due(aggregate) {
+            tables.push(prepare(&lane.target, ledger, aggregate, store.as_ref()).await?);
+        }
+        stores.push(store);
+    }
+    if !tables.is_empty() {
+        rows::transfer(source, lanes, ledger, &tables).await?;
+    }
+    let mut lacks = Vec::new();
+    for (aggregate @ Aggregate { name, spare, .. }, store) in aggregates.iter().zip(&stores) {
+        let Some(store) = store else {
+            lacks.push(format!("{name} is missing; its rows are in {spare}. Create it, and use --aggregate {name}"));
+            continue;
+        };
+        if is_due(aggregate) {
+            complete(lane, aggregate).await.tried(&format!("fill {name}"))?;
+        }
+        if aggregate.has_summaries {
+            let counts = format!("SELECT count(*), (SELECT count(*) FROM {spare}) FROM {}", store.name);
+            if let [computed, stored] = first_row(&lane.target, &counts).await.tried("count buckets")?.as_slice()
+                && computed.parse::<u64>().ok() < stored.parse().ok()
+            {
+                lacks.push(format!("{name} has {computed} of its {stored} rows; all of them are in {spare}"));
+            }
+        }
+    }
+    Ok(lacks)
+}
+
+/// Refuses a run for this aggregate alone before it has changed anything.
+pub async fn check_takes_rows(target: &Client, aggregate: &Aggregate) -> Result<(), Failure> {
+    let name = &aggregate.name;
+    if aggregate.has_summaries {
+        return Err(Failure::usage(format!("--aggregate: {name} stores summaries of the toolkit; refresh it instead")));
+    }
+    let missing = || Failure::usage(format!("--aggregate: create {name} in the target first, WITH NO DATA"));
+    let store = store_of(target, aggregate).await?.ok_or_else(missing)?;
+    if Ledger::is_begun(target).await? { Ok(()) } else { check_empty(target, aggregate, &store.name).await }
+}
+
+/// `None` if the target has no such aggregate.
+async fn store_of(target: &Client, aggregate: &Aggregate) -> Result<Option<Store>, Failure> {
+    let query = format!(
+        "SELECT format('%I.%I', d.hypertable_schema, d.hypertable_name), quote_ident(column_name)
+         FROM timescaledb_information.continuous_aggregates JOIN timescaledb_information.dimensions d
+           ON d.hypertable_schema = materialization_hypertable_schema
+          AND d.hypertable_name = materialization_hypertable_name
+         WHERE dimension_number = 1 AND {}",
         aggregate.listed
     );
-    let store = first_row(&lane.target, &store).await?.join(".");
-    if store.is_empty() {
-        return Ok(None);
-    }
-    lane.target.batch_execute(&refresh(aggregate)).await?;
-    lane.target.batch_execute("BEGIN").await?;
-    let copied = copy_old_buckets(lane, aggregate, &store).await?;
-    lane.target.batch_execute(&format!("{}; COMMIT", Entry::Aggregate(aggregate.name.clone()).insert(""))).await?;
-    Ok(Some(copied))
+    let row = first_row(target, &query).await.tried("read the target's aggregates")?;
+    Ok(<[String; 2]>::try_from(row).ok().map(|[name, bucket]| Store { name, bucket }))
 }
 
-pub fn refresh(aggregate: &Aggregate) -> String {
-    format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(&aggregate.name))
+/// The table that takes an aggregate's rows: its store if that can read them, or else its spare table.
+async fn prepare(
+    target: &Client,
+    ledger: &Ledger,
+    aggregate: &Aggregate,
+    store: Option<&Store>,
+) -> Result<Table, Failure> {
+    let Some(Store { name, bucket }) = store.filter(|_| !aggregate.has_summaries) else {
+        let statement = format!("CREATE TABLE {} ({})", aggregate.spare, aggregate.spare_columns);
+        schema::apply(target, ledger, [&Step { statement, is_required: true }]).await?;
+        return Ok(aggregate.rows_into(&aggregate.spare, &aggregate.bucket));
+    };
+    let claim = Entry::Table(name.clone());
+    if !ledger.has(&claim) {
+        check_empty(target, aggregate, name).await?;
+        target.batch_execute(&claim.insert("")).await.tried("record the progress")?;
+    }
+    Ok(aggregate.rows_into(name, bucket))
 }
 
-async fn copy_old_buckets(lane: &Lane, aggregate: &Aggregate, store: &str) -> Result<u64, Error> {
-    let Aggregate { name, columns, bucket_column: Some(bucket), .. } = aggregate else { return Ok(0) };
-    let first = first_row(&lane.target, &format!("SELECT min({bucket}) FROM {store}")).await?.concat();
-    // The first computed bucket may have lost a part of its rows, so the source's version of it is taken, too.
-    let old = if first.is_empty() { "true".to_owned() } else { format!("{bucket} <= {}", literal(&first)) };
-    let last = first_row(&lane.source, &format!("SELECT max({bucket}) FROM {name} WHERE {old}")).await?.concat();
-    if last.is_empty() {
-        return Ok(0);
+async fn check_empty(target: &Client, aggregate: &Aggregate, store: &str) -> Result<(), Failure> {
+    if first_row(target, &format!("SELECT 1 FROM {store} LIMIT 1")).await.tried("read the target")?.is_empty() {
+        return Ok(());
     }
-    lane.target.batch_execute(&format!("DELETE FROM {store} WHERE {bucket} <= {}", literal(&last))).await?;
-    let query = format!("SELECT {columns} FROM {name} WHERE {old}");
-    pipe(lane, &query, &format!("{store} ({columns})"), &ProgressBar::hidden()).await
+    Err(Failure::failed(format!("the target's {} already has rows; TRUNCATE it", aggregate.name)))
+}
+
+/// Tells the target how current the copied rows are, or computes the rows that could not be copied.
+async fn complete(lane: &Lane, aggregate: &Aggregate) -> Result<(), Error> {
+    let (name, watermark) = (literal(&aggregate.name), time_of(aggregate.watermark, aggregate));
+    if !aggregate.has_summaries {
+        let stale = stale_times(&lane.source, aggregate).await?;
+        let stale = json!(stale.ranges().map(|range| [range.start.0, range.end.0]).collect::<Vec<_>>());
+        let arguments = format!("{name}, {}, '{stale}', {}", literal(&watermark.0.to_string()), aggregate.is_tracked);
+        lane.target.batch_execute(&format!("CALL restore_continuous_aggregate({arguments})")).await?;
+    } else if let Some(end) = &aggregate.refreshed_before {
+        lane.target.batch_execute(&format!("CALL refresh_continuous_aggregate({name}, NULL, {end})")).await?;
+    }
+    lane.target.batch_execute(&Entry::Aggregate(aggregate.name.clone()).insert("")).await
+}
+
+async fn stale_times(source: &Client, aggregate: &Aggregate) -> Result<TimeSet, Error> {
+    let Aggregate { id, raw_id, watermark, .. } = aggregate;
+    let mut query = format!("SELECT '{watermark}'::int8, {}", i64::MAX);
+    if aggregate.is_tracked {
+        // Writes from the threshold on are in no log.
+        query = format!(
+            "SELECT coalesce(min(watermark), '{}'), {}
+             FROM _timescaledb_catalog.continuous_aggs_invalidation_threshold WHERE hypertable_id = {raw_id}
+             UNION SELECT lowest_modified_value, greatest_modified_value
+             FROM _timescaledb_catalog.continuous_aggs_hypertable_invalidation_log WHERE hypertable_id = {raw_id}",
+            i64::MIN,
+            i64::MAX
+        );
+        for (log, key, ends) in LOGS {
+            let log = format!("_timescaledb_catalog.continuous_aggs_{log}");
+            if first_row(source, &format!("SELECT to_regclass('{log}') IS NOT NULL")).await? == ["t"] {
+                query += &format!(" UNION SELECT {ends} FROM {log} WHERE {key} = {id}");
+            }
+        }
+    }
+    let range = |first, last: i64| TimeRange {
+        start: time_of(first, aggregate),
+        end: time_of(last.saturating_add(1), aggregate),
+    };
+    Ok(source.query(&query, &[]).await?.iter().map(|row| range(row.get(0), row.get(1))).collect::<TimeSet>().bounded())
+}
+
+fn time_of(value: i64, aggregate: &Aggregate) -> TimeUs {
+    match value {
+        _ if aggregate.is_integer || FINITE_US.contains(&value) => TimeUs(value),
+        ..0 => TimeUs::NEG_INFINITY,
+        _ => TimeUs::INFINITY,
+    }
 }

@@ -59,8 +59,13 @@ impl Ledger {
         Ok(ledger)
     }
 
+    /// Whether the target has an unfinished import.
+    pub async fn is_begun(target: &Client) -> Result<bool, Failure> {
+        exists(target, TABLE).await
+    }
+
     async fn read(target: &Client) -> Result<Self, Failure> {
-        if !exists(target, TABLE).await? {
+        if !Self::is_begun(target).await? {
             return Ok(Self(BTreeMap::new()));
         }
         let rows = target.query(&format!("SELECT entry, value FROM {TABLE}"), &[]).await.tried("read the progress")?;

@@ -4,6 +4,8 @@
 //! Modules in order; each uses only those before it.
 
 pub mod connection;
+mod source;
+mod progress;
 mod plan;
 mod ledger;
 mod schema;
@@ -16,11 +18,12 @@ use tokio_postgres::Client;
 
 use crate::cli::print_line;
 use crate::failure::Failure;
-use connection::{Server, Tried, first_row, literal};
+use connection::{Server, Tried, first_row};
 use ledger::{Entry, Ledger};
 use plan::{Choice, Plan, Step};
 use rows::Lane;
 use schema::Refused;
+use source::{Source, release};
 
 pub const EXAMPLES: &str = "\
 The same command resumes an import that was interrupted.
@@ -29,8 +32,6 @@ Examples:
   meridian import --from postgresql://postgres@old.example.com/metrics --dry-run
   meridian import --from postgresql://postgres@old.example.com/metrics --to postgresql://meridian@10.0.0.1:5433/meridian";
 
-/// Compiling the catalog queries would take far longer than running them.
-const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET jit = off";
 const SOURCE_NAME: &str =
     "SELECT format('database %I (OID %s)', datname, oid) FROM pg_database WHERE datname = current_database()";
 
@@ -56,6 +57,9 @@ pub struct ImportArgs {
     /// Stop after the rows, so that a later run can catch up with a source that is still written to
     #[arg(long)]
     no_finish: bool,
+    /// Read a source with this version of TimescaleDB 2, which is newer than the import knows
+    #[arg(long, value_name = "VERSION")]
+    trust_version: Option<String>,
     /// Print the statements and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -68,14 +72,27 @@ pub fn run(args: ImportArgs) -> Result<(), Failure> {
 
 async fn import(args: ImportArgs) -> Result<(), Failure> {
     let (from, to) = (Server::parse("--from", &args.from)?, Server::parse("--to", &args.to)?);
-    let source = connect_source(&from).await?;
-    let plan = Plan::read(&source, &args.choice).await?;
+    let count = if args.dry_run { 1 } else { args.jobs };
+    let (source, readers) = Source::open(&from, count, args.trust_version.as_deref()).await?;
+    source.giving_way(Box::pin(read_and_copy(&args, &source, readers, &to))).await
+}
+
+async fn read_and_copy(args: &ImportArgs, source: &Source, readers: Vec<Client>, to: &Server) -> Result<(), Failure> {
+    let plan = Plan::read(&readers[0], source.has_timescaledb, &args.choice).await?;
+    release(&readers[0]).await?;
     if args.dry_run {
         return print_script(&plan);
     }
-    let source_name = first_row(&source, SOURCE_NAME).await.tried("read the source's name")?.concat();
-    let lanes = open_lanes(source, &from, &to, args.jobs).await?;
+    let mut source_name = first_row(&readers[0], SOURCE_NAME).await.tried("read the source's name")?.concat();
+    let mut lanes = Vec::new();
+    for source in readers {
+        lanes.push(Lane { source, target: connect_target(to).await? });
+    }
     let target = &lanes[0].target;
+    if let (Some(_), [aggregate]) = (&args.choice.aggregate, plan.aggregates.as_slice()) {
+        aggregates::check_takes_rows(target, aggregate).await?;
+        source_name = format!("{} in {source_name}", aggregate.name);
+    }
     let ledger = Ledger::open(target, &source_name, &plan.tables).await?;
     let verb = if ledger.has(&Entry::Source) { "Resuming" } else { "Beginning" };
     print_line(&format!("{verb} the import of {source_name}."))?;
@@ -84,43 +101,50 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
     let postponed = schema::apply(target, &ledger, &plan.before_rows).await?;
     if ledger.has(&Entry::Rows) {
         print_line("An earlier run has copied and checked the rows. Later changes of the source are not copied.")?;
-    } else {
-        rows::transfer(&lanes, &ledger, &plan.tables).await?;
+    } else if !plan.tables.is_empty() {
+        rows::transfer(source, &lanes, &ledger, &plan.tables).await?;
     }
     if args.no_finish {
         return print_line("Run the command without --no-finish to catch up, and to add keys, views and policies.");
     }
-    finish(&lanes[0], &ledger, &plan, postponed).await
+    finish(source, &lanes, &ledger, &plan, postponed).await
 }
 
 /// Adds everything that comes after the rows.
-async fn finish(lane: &Lane, ledger: &Ledger, plan: &Plan, postponed: Vec<Refused<'_>>) -> Result<(), Failure> {
+async fn finish(
+    source: &Source,
+    lanes: &[Lane],
+    ledger: &Ledger,
+    plan: &Plan,
+    postponed: Vec<Refused<'_>>,
+) -> Result<(), Failure> {
+    let target = &lanes[0].target;
     if !ledger.has(&Entry::Rows) {
-        lane.target.batch_execute(&Entry::Rows.insert("")).await.tried("record the progress")?;
+        target.batch_execute(&Entry::Rows.insert("")).await.tried("record the progress")?;
     }
     let steps = postponed.iter().map(|refused| refused.step).chain(&plan.after_rows);
-    let mut refused = schema::apply(&lane.target, ledger, steps).await?;
-    for aggregate in plan.aggregates.iter().filter(|aggregate| !ledger.has(&Entry::Aggregate(aggregate.name.clone()))) {
-        let name = &aggregate.name;
-        if let Some(copied) = aggregates::fill(lane, aggregate).await.tried(&format!("fill {name}"))? {
-            print_line(&format!("Refreshed {name}, and copied {copied} rows of its oldest buckets."))?;
-        }
-    }
-    refused.extend(schema::apply(&lane.target, ledger, &plan.jobs).await?);
+    let mut refused = schema::apply(target, ledger, steps).await?;
+    let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
+    refused.extend(schema::apply(target, ledger, &plan.jobs).await?);
     for Refused { step, reason } in &refused {
         print_line(&format!("\n-- refused: {reason}\n{};", step.statement))?;
     }
-    ledger.close(&lane.target).await?;
-    match refused.len() {
-        0 => print_line("The import is finished."),
-        count => Err(Failure::failed(format!("the import is finished except for the refused statements: {count}"))),
+    lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
+    if !plan.paused_jobs.is_empty() {
+        print_line(&format!(
+            "These jobs are paused, as in the source: {}. Start all paused jobs with\n  \
+             SELECT alter_job(job_id, scheduled => true) FROM timescaledb_information.jobs WHERE NOT scheduled;",
+            plan.paused_jobs.join(", ")
+        ))?;
     }
-}
-
-async fn connect_source(from: &Server) -> Result<Client, Failure> {
-    let source = from.connect().await.tried("connect to the source")?;
-    source.batch_execute(BEGIN_SNAPSHOT).await.tried("take a snapshot of the source")?;
-    Ok(source)
+    ledger.close(target).await?;
+    match (refused.len(), lacks.len()) {
+        (0, 0) => print_line("The import is finished."),
+        (statements, aggregates) => Err(Failure::failed(format!(
+            "the import is finished except for the refused statements: {statements}, \
+             and the incomplete aggregates: {aggregates}"
+        ))),
+    }
 }
 
 async fn connect_target(to: &Server) -> Result<Client, Failure> {
@@ -132,18 +156,6 @@ async fn connect_target(to: &Server) -> Result<Client, Failure> {
     Ok(target)
 }
 
-async fn open_lanes(source: Client, from: &Server, to: &Server, count: u16) -> Result<Vec<Lane>, Failure> {
-    let what = "share the source's snapshot";
-    let snapshot = first_row(&source, "SELECT pg_export_snapshot()").await.tried(what)?.concat();
-    let mut lanes = vec![Lane { source, target: connect_target(to).await? }];
-    for _ in 1..count {
-        let source = connect_source(from).await?;
-        source.batch_execute(&format!("SET TRANSACTION SNAPSHOT {}", literal(&snapshot))).await.tried(what)?;
-        lanes.push(Lane { source, target: connect_target(to).await? });
-    }
-    Ok(lanes)
-}
-
 fn print_script(plan: &Plan) -> Result<(), Failure> {
     let print = |steps: &[Step]| steps.iter().try_for_each(|step| print_line(&format!("{};", step.statement)));
     // A line break in a name would end the comment.
@@ -151,6 +163,6 @@ fn print_script(plan: &Plan) -> Result<(), Failure> {
     print(&plan.before_rows)?;
     print_line("-- The rows are copied here.")?;
     print(&plan.after_rows)?;
-    plan.aggregates.iter().try_for_each(|aggregate| print_line(&format!("{};", aggregates::refresh(aggregate))))?;
+    print_line("-- The rows of continuous aggregates are copied here.")?;
     print(&plan.jobs)
 }

@@ -6,24 +6,27 @@ use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
 use super::connection::{Tried, first_row, literal};
+use super::source::refusal;
 use crate::failure::Failure;
 
 const CHOSEN: &str = include_str!("plan/chosen.sql");
-const TIMESCALE_RELATIONS: [(&str, &str); 7] = [
-    ("timescaledb_information", "hypertables"),
-    ("timescaledb_information", "dimensions"),
-    ("timescaledb_information", "chunks"),
-    ("timescaledb_information", "compression_settings"),
-    ("timescaledb_information", "continuous_aggregates"),
-    ("timescaledb_information", "jobs"),
-    // No information view has the time zones of jobs.
-    ("_timescaledb_config", "bgw_job"),
+/// The views of `timescaledb_information` that every known version has.
+const VIEWS: [&str; 6] =
+    ["hypertables", "dimensions", "chunks", "compression_settings", "continuous_aggregates", "jobs"];
+/// Tables with facts that no view shows, and their keys in the input. Not every version has each.
+const TABLES: [(&str, &str); 5] = [
+    ("_timescaledb_config.bgw_job", "bgw_job"),
+    ("_timescaledb_catalog.bgw_job", "bgw_job"),
+    ("_timescaledb_catalog.continuous_agg", "continuous_agg"),
+    ("_timescaledb_catalog.continuous_aggs_watermark", "watermarks"),
+    ("_timescaledb_catalog.compression_settings", "compressed"),
 ];
-const AGGREGATES: &str = "
-    SELECT a.rel::text, view_schema, view_name, quote_ident(column_name), coalesce(compression_enabled, false),
-           (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = a.rel)
-    FROM aggregates a LEFT JOIN dimensions d ON d.rel = store AND dimension_number = 1 AND NOT has_summaries
-    ORDER BY a.rel::oid";
+/// The beginnings of calls of functions that are built into the target, with the schema that the source writes.
+const BUILT_IN_CALLS: &str = "
+    SELECT DISTINCT format('%s.', extnamespace::regnamespace), format('%I(', proname)
+    FROM pg_extension e JOIN pg_depend ON refobjid = e.oid AND deptype = 'e' AND classid = 'pg_proc'::regclass
+    JOIN pg_proc p ON p.oid = objid AND pronamespace = extnamespace
+    WHERE extname ~ '^(timescaledb|uuid-ossp$|pgcrypto$)' AND extnamespace::regnamespace::text <> 'public'";
 const UNFIT_HYPERTABLES: &str = "
     SELECT rel::text, column_name FROM new_hypertables
     WHERE rel IN (SELECT rel FROM hypertables) OR (rel, column_name) NOT IN (SELECT rel, attname::text FROM columns)";
@@ -40,14 +43,19 @@ pub struct Choice {
     /// Turn a plain or partitioned table into a hypertable; may be repeated
     #[arg(long, value_name = "TABLE:TIME_COLUMN", value_parser = parse_hypertable)]
     hypertable: Vec<(String, String)>,
+    /// Import only the rows and policies of this continuous aggregate, which the target has without rows
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["schema", "exclude", "hypertable", "no_finish"])]
+    pub aggregate: Option<String>,
 }
 
+#[derive(Default)]
 pub struct Plan {
     pub before_rows: Vec<Step>,
     pub tables: Vec<Table>,
     pub after_rows: Vec<Step>,
     pub aggregates: Vec<Aggregate>,
     pub jobs: Vec<Step>,
+    pub paused_jobs: Vec<String>,
     pub notes: Vec<String>,
 }
 
@@ -59,7 +67,10 @@ pub struct Step {
 
 /// Names are quoted for SQL, here and in the types below.
 pub struct Table {
+    /// The names in the target, in the source, and for the user. They differ for the rows of an aggregate.
     pub name: String,
+    pub origin: String,
+    pub title: String,
     /// The table in a FROM clause of the source: with its chunks or partitions, without tables that inherit from it.
     pub scanned: String,
     pub columns: Vec<Column>,
@@ -78,10 +89,24 @@ pub struct Aggregate {
     pub name: String,
     /// The condition for its row in `timescaledb_information.continuous_aggregates`.
     pub listed: String,
-    /// `None` if the stored buckets cannot be copied.
-    pub bucket_column: Option<String>,
-    pub is_compressed: bool,
-    pub columns: String,
+    /// The plain table for rows that the target's aggregate cannot take, and the definitions of its columns.
+    pub spare: String,
+    pub spare_columns: String,
+    /// The ids of its store and of the hypertable that it reads, in the source.
+    pub id: i32,
+    pub raw_id: i32,
+    pub bucket: String,
+    pub is_integer: bool,
+    pub watermark: i64,
+    /// The watermark as a constant of the bucket's type; `None` without stored rows.
+    pub refreshed_before: Option<String>,
+    /// Whether the source's catalog tells all times that are stale in the target.
+    pub is_tracked: bool,
+    pub has_summaries: bool,
+    is_compressed: bool,
+    store: String,
+    columns: Vec<Column>,
+    borders: Vec<String>,
 }
 
 struct Catalog<'a> {
@@ -91,14 +116,41 @@ struct Catalog<'a> {
 }
 
 impl Plan {
-    pub async fn read(source: &Client, choice: &Choice) -> Result<Self, Failure> {
+    pub async fn read(source: &Client, has_timescaledb: bool, choice: &Choice) -> Result<Self, Failure> {
         let what = "read the source's schema";
-        let catalog = Catalog::open(source, choice).await.tried(what)?;
+        let catalog = Catalog::open(source, has_timescaledb, choice).await.tried(what)?;
+        if let Some(row) = catalog.query(include_str!("plan/refusals.sql")).await.tried(what)?.first() {
+            return Err(refusal(row.get(0)));
+        }
         if let Some(row) = catalog.query(UNFIT_HYPERTABLES).await.tried(what)?.first() {
             let (table, column): (&str, &str) = (row.get(0), row.get(1));
             return Err(Failure::usage(format!("--hypertable: {table} is no plain table with a column \"{column}\"")));
         }
-        catalog.plan().await.tried(what)
+        let mut plan = catalog.aggregates_and_jobs().await.tried(what)?;
+        if choice.aggregate.is_none() {
+            catalog.add_schema(&mut plan).await.tried(what)?;
+        }
+        Ok(plan)
+    }
+}
+
+impl Aggregate {
+    /// The stored rows, for a table of the target whose column for the bucket may have another name.
+    pub fn rows_into(&self, table: &str, bucket: &str) -> Table {
+        let (mut selected, mut columns) = (Vec::new(), Vec::new());
+        for Column { name, type_name } in &self.columns {
+            let new_name = if *name == self.bucket { bucket } else { name };
+            selected.push(format!("{name} AS {new_name}"));
+            columns.push(Column { name: new_name.to_owned(), type_name: type_name.clone() });
+        }
+        Table {
+            name: table.to_owned(),
+            origin: self.store.clone(),
+            title: if table == self.spare { table } else { &self.name }.to_owned(),
+            scanned: format!("(SELECT {} FROM {})", selected.join(", "), self.store),
+            columns,
+            conditions: conditions(bucket, &self.borders),
+        }
     }
 }
 
@@ -109,13 +161,20 @@ impl Step {
 }
 
 impl<'a> Catalog<'a> {
-    async fn open(source: &'a Client, choice: &Choice) -> Result<Self, Error> {
+    async fn open(source: &'a Client, has_timescaledb: bool, choice: &Choice) -> Result<Self, Error> {
+        let Choice { schema, exclude, hypertable, aggregate } = choice;
         let choice =
-            json!({ "schemas": choice.schema, "excluded": choice.exclude, "new_hypertables": choice.hypertable });
+            json!({ "schemas": schema, "excluded": exclude, "new_hypertables": hypertable, "aggregate": aggregate });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
-        for (schema, name) in TIMESCALE_RELATIONS {
-            if first_row(source, &format!("SELECT to_regclass('{schema}.{name}') IS NOT NULL")).await? == ["t"] {
-                query += &format!(" || jsonb_build_object('{name}', ARRAY(SELECT to_jsonb(r) FROM {schema}.{name} r))");
+        let mut add = |relation: &str, key: &str| {
+            query += &format!(" || jsonb_build_object('{key}', ARRAY(SELECT to_jsonb(r) FROM {relation} r))");
+        };
+        if has_timescaledb {
+            VIEWS.iter().for_each(|view| add(&format!("timescaledb_information.{view}"), view));
+            for (table, key) in TABLES {
+                if first_row(source, &format!("SELECT to_regclass('{table}') IS NOT NULL")).await? == ["t"] {
+                    add(table, key);
+                }
             }
         }
         Ok(Self { source, input: first_row(source, &query).await?.concat() })
@@ -125,29 +184,31 @@ impl<'a> Catalog<'a> {
         self.source.query(&format!("{CHOSEN}{query}"), &[&self.input]).await
     }
 
-    async fn plan(&self) -> Result<Plan, Error> {
-        let mut plan = Plan {
-            before_rows: self.steps(include_str!("plan/before_rows.sql")).await?,
-            tables: self.tables().await?,
-            after_rows: self.steps(include_str!("plan/after_rows.sql")).await?,
-            aggregates: self.query(AGGREGATES).await?.iter().map(aggregate).collect(),
-            jobs: Vec::new(),
-            notes: self.query(include_str!("plan/notes.sql")).await?.iter().map(|row| row.get(0)).collect(),
-        };
-        plan.after_rows.extend(self.sequence_values().await?);
+    async fn aggregates_and_jobs(&self) -> Result<Plan, Error> {
+        let aggregates = self.query(include_str!("plan/aggregates.sql")).await?.iter().map(aggregate).collect();
+        let mut plan = Plan { aggregates, ..Plan::default() };
         for Aggregate { name, .. } in plan.aggregates.iter().filter(|aggregate| aggregate.is_compressed) {
             plan.jobs.push(Step::optional(format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)")));
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {
-            let (statement, addition): (String, &str) = (row.get("statement"), row.get("addition"));
-            // A policy cannot be added in the paused state, and one run of a retention policy would drop rows.
-            if row.get("is_paused_policy") {
-                plan.notes.push(format!("a paused policy is not copied: {addition}"));
-            } else {
-                plan.jobs.push(Step::optional(statement));
-            }
+            plan.jobs.push(Step::optional(row.get("statement")));
+            plan.paused_jobs.extend(row.get::<_, Option<String>>("paused"));
         }
         Ok(plan)
+    }
+
+    async fn add_schema(&self, plan: &mut Plan) -> Result<(), Error> {
+        plan.before_rows = self.steps(include_str!("plan/before_rows.sql")).await?;
+        plan.tables = self.tables().await?;
+        plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
+        plan.after_rows.extend(self.sequence_values().await?);
+        plan.notes = self.query(include_str!("plan/notes.sql")).await?.iter().map(|row| row.get(0)).collect();
+        for call in self.source.query(BUILT_IN_CALLS, &[]).await? {
+            for step in plan.before_rows.iter_mut().chain(&mut plan.after_rows) {
+                step.statement = without_schema(&step.statement, call.get(0), call.get(1));
+            }
+        }
+        Ok(())
     }
 
     async fn steps(&self, query: &str) -> Result<Vec<Step>, Error> {
@@ -169,16 +230,14 @@ impl<'a> Catalog<'a> {
         for row in self.query(include_str!("plan/tables.sql")).await? {
             let name: String = row.get("name");
             let scanned = if row.get("has_parts") { name.clone() } else { format!("ONLY {name}") };
-            let (names, types): (Vec<String>, Vec<String>) = (row.get("names"), row.get("types"));
-            let columns: Vec<_> =
-                names.into_iter().zip(types).map(|(name, type_name)| Column { name, type_name }).collect();
+            let columns = columns_of(&row);
             let time_column: Option<&str> = row.get("time_column");
             let borders = match columns.iter().find(|column| Some(column.name.as_str()) == time_column) {
                 Some(column) if row.get("becomes_hypertable") => self.months(&scanned, column).await?,
                 _ => row.get("borders"),
             };
             let conditions = conditions(time_column.unwrap_or_default(), &borders);
-            tables.push(Table { name, scanned, columns, conditions });
+            tables.push(Table { origin: name.clone(), title: name.clone(), name, scanned, columns, conditions });
         }
         Ok(tables)
     }
@@ -194,14 +253,42 @@ impl<'a> Catalog<'a> {
     }
 }
 
+fn columns_of(row: &Row) -> Vec<Column> {
+    let (names, types): (Vec<String>, Vec<String>) = (row.get("names"), row.get("types"));
+    names.into_iter().zip(types).map(|(name, type_name)| Column { name, type_name }).collect()
+}
+
 fn aggregate(row: &Row) -> Aggregate {
+    let (schema, name) = (literal(row.get("view_schema")), literal(row.get("view_name")));
     Aggregate {
-        name: row.get(0),
-        listed: format!("view_schema = {} AND view_name = {}", literal(row.get(1)), literal(row.get(2))),
-        bucket_column: row.get(3),
-        is_compressed: row.get(4),
-        columns: row.get(5),
+        name: row.get("name"),
+        listed: format!("view_schema = {schema} AND view_name = {name}"),
+        spare: row.get("spare"),
+        spare_columns: row.get("spare_columns"),
+        id: row.get("id"),
+        raw_id: row.get("raw_id"),
+        bucket: row.get("bucket"),
+        is_integer: row.get("is_integer"),
+        watermark: row.get("watermark"),
+        refreshed_before: row.get("refreshed_before"),
+        is_tracked: row.get("is_tracked"),
+        has_summaries: row.get("has_summaries"),
+        is_compressed: row.get("is_compressed"),
+        store: row.get("store"),
+        columns: columns_of(row),
+        borders: row.get("borders"),
     }
+}
+
+/// Removes `schema` before each `call`, unless it is the end of a longer name.
+fn without_schema(statement: &str, schema: &str, call: &str) -> String {
+    let qualified = format!("{schema}{call}");
+    let mut parts = statement.split(&qualified);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |before, after| {
+        let is_within_name = before.ends_with(|last: char| last.is_alphanumeric() || "_$\"".contains(last));
+        before + if is_within_name { &qualified } else { call } + after
+    })
 }
 
 fn conditions(column: &str, borders: &[String]) -> Vec<String> {

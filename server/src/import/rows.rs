@@ -8,12 +8,14 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{SinkExt, StreamExt};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::ProgressBar;
 use tokio_postgres::{Client, Error};
 
 use super::connection::Tried;
 use super::ledger::{Entry, Ledger};
 use super::plan::Table;
+use super::progress::shown;
+use super::source::{Source, release};
 use super::sums::{evaluate, measures};
 use crate::cli::{print_line, table};
 use crate::failure::Failure;
@@ -41,32 +43,44 @@ struct Piece<'a> {
 }
 
 /// Makes the target's tables equal to the source's snapshot.
-pub async fn transfer(lanes: &[Lane], ledger: &Ledger, tables: &[Table]) -> Result<(), Failure> {
+pub async fn transfer(source: &Source, lanes: &[Lane], ledger: &Ledger, tables: &[Table]) -> Result<(), Failure> {
+    let layout = source.layout(&lanes[0].source, tables.iter().map(|table| table.origin.clone()).collect()).await?;
+    let summary = copy_and_check(lanes, ledger, tables).await;
+    // Moved rows also explain a check that has failed.
+    layout.check_kept().await?;
+    print_line(&summary?)
+}
+
+/// Returns a summary for the user.
+async fn copy_and_check(lanes: &[Lane], ledger: &Ledger, tables: &[Table]) -> Result<String, Failure> {
     let parts: Vec<_> =
         tables.iter().flat_map(|table| table.conditions.iter().map(move |condition| (table, condition))).collect();
     let surveyed = async |lane: &Lane, index: usize| survey(lane, parts[index].0, parts[index].1).await;
-    let pieces = in_parallel(lanes, parts.len(), bar("reading", parts.len() as u64, "pieces"), surveyed).await?;
+    let reading = async |bar: &ProgressBar| in_parallel(lanes, parts.len(), bar, surveyed).await;
+    let pieces = shown("reading", parts.len() as u64, "pieces", reading).await?;
     remove_outdated(&lanes[0].target, ledger, tables, &pieces).await?;
 
     let due: Vec<&Piece> =
         pieces.iter().filter(|piece| ledger.value(&piece.entry()) != Some(piece.fingerprint.as_str())).collect();
-    let progress = bar("copying", due.iter().map(|piece| piece.row_count).sum(), "rows");
-    let copied = async |lane: &Lane, index: usize| {
-        copy(lane, due[index], &progress).await.tried(&format!("copy {}", due[index].target_rows))
+    let copying = async |bar: &ProgressBar| {
+        let copied = async |lane: &Lane, index: usize| {
+            copy(lane, due[index], bar).await.tried(&format!("copy {}", due[index].target_rows))
+        };
+        in_parallel(lanes, due.len(), &ProgressBar::hidden(), copied).await
     };
-    in_parallel(lanes, due.len(), ProgressBar::hidden(), copied).await?;
-    progress.finish_and_clear();
+    shown("copying", due.iter().map(|piece| piece.row_count).sum(), "rows", copying).await?;
 
     let checked = async |lane: &Lane, index: usize| check(lane, &pieces[index]).await;
-    let differences = in_parallel(lanes, pieces.len(), bar("checking", pieces.len() as u64, "pieces"), checked).await?;
+    let checking = async |bar: &ProgressBar| in_parallel(lanes, pieces.len(), bar, checked).await;
+    let differences = shown("checking", pieces.len() as u64, "pieces", checking).await?;
     if let Some(difference) = differences.iter().flatten().next() {
         return Err(Failure::failed(format!("the check failed: {difference}; another run copies such pieces again")));
     }
-    print_line(&format!("{}\nCounts and sums agree.", summary(tables, &pieces, &due)))
+    Ok(format!("{}\nCounts and sums agree.", summary(tables, &pieces, &due)))
 }
 
 /// Streams the result of a query of the source into `table (columns)` of the target, and returns the number of rows.
-pub async fn pipe(lane: &Lane, query: &str, into: &str, progress: &ProgressBar) -> Result<u64, Error> {
+async fn pipe(lane: &Lane, query: &str, into: &str, progress: &ProgressBar) -> Result<u64, Error> {
     let mut sink = pin!(lane.target.copy_in::<_, Bytes>(&format!("COPY {into} FROM STDIN")).await?);
     let mut rows = pin!(lane.source.copy_out(&format!("COPY ({query}) TO STDOUT")).await?);
     let (mut message, mut row_count) = (Vec::new(), 0);
@@ -149,14 +163,15 @@ async fn check(lane: &Lane, piece: &Piece<'_>) -> Result<Option<String>, Failure
 async fn in_parallel<T>(
     lanes: &[Lane],
     count: usize,
-    progress: ProgressBar,
+    progress: &ProgressBar,
     work: impl AsyncFn(&Lane, usize) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
-    let (next, work, progress) = (&Cell::new(0), &work, &progress);
+    let (next, work) = (&Cell::new(0), &work);
     let results = lanes.iter().map(|lane| async move {
         let mut results = Vec::new();
         while next.get() < count {
             results.push(work(lane, next.replace(next.get() + 1)).await?);
+            release(&lane.source).await?;
             progress.inc(1);
         }
         Ok::<_, Failure>(results)
@@ -164,20 +179,13 @@ async fn in_parallel<T>(
     Ok(try_join_all(results).await?.into_iter().flatten().collect())
 }
 
-/// A progress bar on stderr, shown only on a terminal.
-fn bar(verb: &str, length: u64, unit: &str) -> ProgressBar {
-    let template = format!("{verb:<8} [{{bar:30}}] {{human_pos}} of {{human_len}} {unit}, {{eta}} left");
-    let style = ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    ProgressBar::new(length).with_style(style).with_finish(ProgressFinish::AndClear)
-}
-
 fn summary(tables: &[Table], pieces: &[Piece], copied: &[&Piece]) -> table::Table {
     let mut summary = table::Table::new(&["table", "pieces", "rows", "copied now"]);
-    for Table { name, conditions, .. } in tables {
+    for Table { name, title, conditions, .. } in tables {
         let own_rows = |piece: &Piece| if piece.table.name == *name { piece.row_count } else { 0 };
         let rows: u64 = pieces.iter().map(own_rows).sum();
         let copied: u64 = copied.iter().copied().map(own_rows).sum();
-        summary.push(vec![name.clone(), conditions.len().to_string(), rows.to_string(), copied.to_string()]);
+        summary.push(vec![title.clone(), conditions.len().to_string(), rows.to_string(), copied.to_string()]);
     }
     summary
 }

@@ -1,11 +1,13 @@
 //! Runs the statements of a plan on the target, each once over all runs of an import.
 
+use indicatif::ProgressBar;
 use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
 use tokio_postgres::{Client, Error};
 
 use super::connection::{Tried, reason};
 use super::ledger::{Entry, Ledger};
 use super::plan::Step;
+use super::progress::shown;
 use crate::failure::Failure;
 
 /// Classes of SQLSTATEs that depend on the moment, not on the statement. They end the run, which can be resumed.
@@ -24,7 +26,11 @@ pub async fn apply<'a>(
     steps: impl IntoIterator<Item = &'a Step>,
 ) -> Result<Vec<Refused<'a>>, Failure> {
     let is_open = |step: &&Step| !ledger.has(&Entry::Statement(step.statement.clone()));
-    let mut open: Vec<&Step> = steps.into_iter().filter(is_open).collect();
+    let open: Vec<&Step> = steps.into_iter().filter(is_open).collect();
+    shown("running", open.len() as u64, "statements", async |bar| run_all(target, open, bar).await).await
+}
+
+async fn run_all<'a>(target: &Client, mut open: Vec<&'a Step>, bar: &ProgressBar) -> Result<Vec<Refused<'a>>, Failure> {
     loop {
         let mut refused = Vec::new();
         for &step in &open {
@@ -32,7 +38,7 @@ pub async fn apply<'a>(
                 Err(error) if !step.is_required && is_final(&error) => {
                     refused.push(Refused { step, reason: reason(&error) });
                 }
-                result => result.tried(&format!("run `{}`", step.statement))?,
+                result => result.map(|()| bar.inc(1)).tried(&format!("run `{}`", step.statement))?,
             }
         }
         if refused.len() == open.len() {
@@ -49,8 +55,11 @@ fn is_final(error: &Error) -> bool {
 
 async fn run(target: &Client, statement: &str) -> Result<(), Error> {
     let record = Entry::Statement(statement.to_owned()).insert("");
-    // Function calls and continuous aggregates take effect outside of transactions. The plan makes them repeatable.
-    if ["SELECT", "CREATE MATERIALIZED", "ALTER MATERIALIZED"].iter().any(|start| statement.starts_with(start)) {
+    // Continuous aggregates and most function calls take effect outside of transactions, and the plan makes them
+    // repeatable. A job would be added twice, so it shares the transaction of its record.
+    let is_repeatable =
+        ["SELECT", "CREATE MATERIALIZED", "ALTER MATERIALIZED"].iter().any(|s| statement.starts_with(s));
+    if is_repeatable && !statement.starts_with("SELECT alter_job(") {
         target.batch_execute(statement).await?;
         return target.batch_execute(&record).await;
     }

@@ -40,7 +40,11 @@ pub fn measures(columns: &[Column]) -> Vec<Measure> {
                     add(Comparison::Float, format!("sum({value}) FILTER (WHERE {value} BETWEEN {bounds})"));
                 }
             }
-            "text" | "character varying" | "bytea" => add(Comparison::Decimal, format!("sum(length({name}))")),
+            // A database in SQL_ASCII counts bytes as characters, and one in LATIN1 has other bytes.
+            "text" | "character varying" => {
+                add(Comparison::Decimal, format!("sum(length(convert_to({name}, 'UTF8')))"));
+            }
+            "bytea" => add(Comparison::Decimal, format!("sum(length({name}))")),
             "boolean" => add(Comparison::Text, format!("count(*) FILTER (WHERE {name})")),
             "date" | "timestamp with time zone" | "timestamp without time zone" => {
                 add(Comparison::Text, format!("min({name})"));

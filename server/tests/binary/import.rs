@@ -75,12 +75,23 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "");
-    check(&output, 0, &["conditions | 2 | 4 | 4", "ticks | 2 | 2 | 2", "a paused policy is not copied"]);
-    check(&output, 0, &["spread stores summaries"]);
-    assert_eq!(target.rows("SELECT average(stats_agg) FROM spread ORDER BY day").await, ["1.5", "6"]);
+    check(&output, 1, &["conditions | 2 | 6 | 6", "ticks | 2 | 2 | 2", "daily | 1 | 3 | 3", "copying: 8 of 8 rows"]);
+    check(&output, 1, &["job 1000 (policy_retention of conditions) is scheduled", "source: policy_retention of daily"]);
+    check(&output, 1, &["spread has 3 of its 4 rows; all of them are in public.spread_stored", "tops is missing"]);
+    assert_eq!(target.rows("SELECT num_vals(stats_agg) FROM spread ORDER BY day").await, ["1", "3", "2"]);
+    assert_eq!(target.one("SELECT top, (SELECT count(*) FROM spread_stored) FROM tops_stored").await, "7|4");
+
+    let only = |name: &str| import(&postgres, &url(node.sql_port(), "meridian"), &format!("--aggregate {name}"));
+    check(&only("tops"), 2, &["create tops in the target first"]);
+    check(&only("daily"), 1, &["daily already has rows"]);
+    let tops = "SELECT time_bucket('1 day', time) AS day, max(temperature) AS top FROM conditions GROUP BY 1";
+    target.run(&format!("CREATE MATERIALIZED VIEW tops WITH (timescaledb.continuous) AS {tops} WITH NO DATA")).await;
+    check(&only("tops"), 0, &["tops | 1 | 1 | 1"]);
     let queries = [
         "SELECT * FROM conditions ORDER BY 1",
         "SELECT * FROM daily ORDER BY 1, 2",
+        "TABLE counts",
+        "TABLE tops",
         "INSERT INTO ticks VALUES (1500, 21) RETURNING value",
         "SELECT * FROM ticks ORDER BY 1",
         "SELECT hypertable_name, column_name, time_interval, integer_interval, integer_now_func, num_partitions
@@ -88,12 +99,78 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
         "SELECT * FROM timescaledb_information.compression_settings WHERE hypertable_schema = 'public' ORDER BY 3",
         "SELECT DISTINCT range_start, is_compressed FROM timescaledb_information.chunks
          WHERE hypertable_name = 'conditions' ORDER BY 1",
-        "SELECT view_name, materialized_only, compression_enabled FROM timescaledb_information.continuous_aggregates",
-        "SELECT proc_name, schedule_interval, max_retries, initial_start, config - 'hypertable_id' - 'mat_hypertable_id'
-         FROM timescaledb_information.jobs WHERE job_id >= 1000 AND scheduled ORDER BY job_id",
+        "SELECT view_name, materialized_only, compression_enabled FROM timescaledb_information.continuous_aggregates
+         ORDER BY 1",
+        "SELECT proc_name, schedule_interval, max_retries, initial_start, scheduled,
+                config - 'hypertable_id' - 'mat_hypertable_id'
+         FROM timescaledb_information.jobs WHERE job_id >= 1000 ORDER BY job_id",
     ];
     compare(&source, &target, &queries).await;
+
+    // The open bucket follows new rows, and a refresh computes the stale buckets but keeps the history.
+    target.run("INSERT INTO conditions VALUES ('2024-01-02 06:00Z', 'b', 100)").await;
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "3", "4", "108"]);
+    target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "19", "4", "108"]);
+    target.run("CALL refresh_continuous_aggregate('tops', NULL, NULL)").await;
+    assert_eq!(target.rows("SELECT top FROM tops ORDER BY day").await, ["5", "7", "16", "100"]);
     node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn sources_that_would_hide_rows_are_refused() {
+    let postgres = Postgres::start();
+    let source = postgres.connect().await;
+    source.run(include_str!("import/timescaledb.sql")).await;
+    let plan = |flags: &str| import(&postgres, &url(postgres.port(), "postgres"), &format!("--dry-run {flags}"));
+    let version =
+        |version: &str| format!("UPDATE pg_extension SET extversion = '{version}' WHERE extname = 'timescaledb'");
+    // Each state is met before those above it.
+    for (change, reason) in [
+        ("DELETE FROM _timescaledb_catalog.continuous_aggs_watermark", "has no stored watermark"),
+        ("ALTER DATABASE postgres SET timescaledb.license = apache", "cannot read compressed chunks"),
+        ("UPDATE timescaledb_information.hypertables SET replication_factor = -1", "it is a data node"),
+        ("CREATE TABLE _timescaledb_internal.tier () INHERITS (conditions)", "no chunk that the import knows"),
+        ("ALTER DATABASE postgres SET timescaledb.restoring = 'on'", "timescaledb.restoring is on"),
+        (&version("1.7.5"), "it has TimescaleDB 1.7.5"),
+        (&version("2.99.0"), "pass --trust-version 2.99.0"),
+    ] {
+        source.run(change).await;
+        check(&plan(""), 1, &["the source is refused", reason]);
+    }
+    check(&plan("--trust-version 2.99.0"), 1, &["timescaledb.restoring is on"]);
+}
+
+#[tokio::test]
+async fn an_import_gives_way_and_notices_rows_that_have_moved() {
+    let (postgres, node) = (Postgres::start(), Node::start());
+    let (watch, target) = (postgres.connect().await, node.connect().await);
+    watch.run("CREATE DATABASE old ENCODING SQL_ASCII TEMPLATE template0").await;
+    let (source, job) = (Sql::connect_to(postgres.port(), "old").await, Sql::connect_to(postgres.port(), "old").await);
+    source.run("CREATE TABLE a AS SELECT '°C' AS unit; CREATE TABLE b (n int) PARTITION BY LIST (n)").await;
+    source.run("CREATE TABLE b1 PARTITION OF b FOR VALUES IN (1); CREATE TABLE b2 PARTITION OF b DEFAULT").await;
+    source.run("INSERT INTO b VALUES (1), (2)").await;
+    let (from, to) = (url(postgres.port(), "old"), url(node.sql_port(), "meridian"));
+    let start = || {
+        let (from, to) = (from.clone(), to.clone());
+        tokio::task::spawn_blocking(move || meridian(&["import", "--jobs=1", "--from", &from, "--to", &to]))
+    };
+    let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+
+    // The import has read `a`, holds a lock on `b1`, and waits for `b2`.
+    source.run("BEGIN; LOCK b2").await;
+    let running = start();
+    watch.wait_for(waiting, &["1"]).await;
+    job.run("BEGIN; LOCK a NOWAIT; LOCK b1; COMMIT").await;
+    check(&running.await.unwrap(), 1, &["the import has given way to process"]);
+
+    // TRUNCATE empties a table under older snapshots too, as compression does with a chunk.
+    let running = start();
+    watch.wait_for(waiting, &["1"]).await;
+    source.run("TRUNCATE b2; INSERT INTO b2 VALUES (2); COMMIT").await;
+    check(&running.await.unwrap(), 1, &["rewritten a part of b during the import"]);
+    check(&start().await.unwrap(), 0, &["b | 1 | 2 | 2"]);
+    assert_eq!(target.one("SELECT unit, (SELECT sum(n) FROM b) FROM a").await, "°C|3");
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ mod backups;
 mod backup_policy;
 mod dimensions;
 mod hints;
+mod restored;
 mod policies;
 mod jobs;
 mod policy_sets;
@@ -149,6 +150,7 @@ const FUNCTIONS: &[Function] = &[
     procedure("backup_cluster", |call| backups::take(call).boxed()),
     procedure("drop_backup", |call| backups::remove(call).boxed()),
     procedure("restore_cluster", |call| backups::restore_cluster(call).boxed()),
+    procedure("restore_continuous_aggregate", |call| restored::set_progress(call).boxed()),
     procedure("restore_table", |call| backups::restore_table(call).boxed()),
     function("create_distributed_restore_point", Returns::List, |call| backups::create_restore_point(call).boxed()),
     function("add_backup_policy", Returns::Int4, |call| backup_policy::add(call).boxed()),

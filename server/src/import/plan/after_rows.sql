@@ -34,8 +34,11 @@ SELECT statement, false FROM (
     UNION ALL
     SELECT 8, rel,
            format('CREATE MATERIALIZED VIEW IF NOT EXISTS %s WITH (timescaledb.continuous, '
-                  'timescaledb.materialized_only = %s) AS%s WITH NO DATA',
-                  rel, materialized_only::text, rtrim(view_definition, ';'))
+                  'timescaledb.materialized_only = %s, timescaledb.chunk_interval = %L) AS%s WITH NO DATA',
+                  rel, materialized_only::text,
+                  (SELECT coalesce(time_interval, integer_interval::text) FROM dimensions d
+                   WHERE d.rel = store AND dimension_number = 1),
+                  rtrim(view_definition, ';'))
     FROM aggregates
     UNION ALL
     SELECT 9, rel, format('CREATE %s %s%s AS%s', CASE r.relkind WHEN 'v' THEN 'VIEW' ELSE 'MATERIALIZED VIEW' END, rel,

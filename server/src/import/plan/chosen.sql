@@ -1,6 +1,6 @@
 -- The objects that an import covers. Every other query here begins with this text.
 -- $1 is a JSON object with the user's choices and the rows of TimescaleDB's information views. A view or column that
--- the source lacks is thus empty, so one text serves PostgreSQL and all of TimescaleDB 2.
+-- the source's version lacks is thus empty, so one text serves PostgreSQL and all of TimescaleDB 2.
 WITH RECURSIVE given AS MATERIALIZED (SELECT $1::text::jsonb AS input),
 schemas AS (
     SELECT oid, nspname FROM pg_namespace, given
@@ -21,6 +21,11 @@ relations AS (
     WHERE NOT relispartition AND c.oid NOT IN (TABLE of_extensions)
       AND c.oid NOT IN (SELECT jsonb_array_elements_text(input->'excluded')::regclass::oid FROM given)
       AND (nspname::text, relname::text) NOT IN (SELECT chunk_schema, chunk_name FROM chunks)
+      -- From TimescaleDB 2.29 on, compressed rows lie in the schema of their chunk.
+      AND c.oid NOT IN (SELECT to_regclass(compress_relid)::oid
+                        FROM given, jsonb_to_recordset(input->'compressed') s (compress_relid text)
+                        WHERE to_regclass(compress_relid) IS NOT NULL)
+      AND c.oid = coalesce((SELECT (input->>'aggregate')::regclass::oid FROM given), c.oid)
 ),
 tables AS (SELECT * FROM relations WHERE relkind IN ('r', 'p')),
 hypertables AS (
@@ -40,16 +45,37 @@ dimensions AS (
         time_interval text, integer_interval bigint, integer_now_func text, num_partitions integer)
 ),
 aggregates AS (
-    SELECT rel, a.*,
+    SELECT rel, a.*, mat_hypertable_id AS id, raw_hypertable_id AS raw_id, watermark,
            -- The toolkit's summaries have other bytes in Meridian.
-           EXISTS (SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
-                   WHERE attrelid = rel AND typname ~ '^(uddsketch|hyperloglog|candlestick|timevector)|summary(1d)?$'
-                     AND t.oid IN (TABLE of_extensions)) AS has_summaries,
+           EXISTS (SELECT FROM pg_attribute JOIN pg_depend ON objid = atttypid AND deptype = 'e'
+                   JOIN pg_extension e ON e.oid = refobjid
+                   WHERE attrelid = rel AND extname = 'timescaledb_toolkit') AS has_summaries,
            to_regclass(format('%I.%I', materialization_hypertable_schema, materialization_hypertable_name)) AS store
-    FROM given, jsonb_to_recordset(input->'continuous_aggregates') a (
+    FROM given
+    CROSS JOIN jsonb_to_recordset(input->'continuous_aggregates') a (
         view_schema text, view_name text, view_definition text, materialized_only boolean, compression_enabled boolean,
-        materialization_hypertable_schema text, materialization_hypertable_name text)
+        materialization_hypertable_schema text, materialization_hypertable_name text, finalized boolean,
+        hypertable_schema text, hypertable_name text)
     JOIN relations ON rel = to_regclass(format('%I.%I', view_schema, view_name))
+    LEFT JOIN jsonb_to_recordset(input->'continuous_agg') ids (
+        user_view_schema text, user_view_name text, mat_hypertable_id integer, raw_hypertable_id integer)
+        ON (user_view_schema, user_view_name) = (view_schema, view_name)
+    LEFT JOIN jsonb_to_recordset(input->'watermarks') w (mat_hypertable_id integer, watermark bigint)
+        USING (mat_hypertable_id)
+),
+jobs AS (
+    -- A policy of a continuous aggregate names the view or its store, depending on TimescaleDB's version.
+    SELECT coalesce((SELECT rel FROM aggregates WHERE store = named), named) AS rel, j.*, timezone,
+           proc_schema ~ '^_timescaledb' AS is_policy,
+           scheduled AND next_start IS DISTINCT FROM 'infinity' AS is_running
+    FROM given
+    CROSS JOIN jsonb_to_recordset(input->'jobs') j (
+        job_id integer, application_name text, schedule_interval text, max_runtime text, max_retries integer,
+        retry_period text, proc_schema text, proc_name text, scheduled boolean, fixed_schedule boolean, config jsonb,
+        initial_start timestamptz, next_start timestamptz, hypertable_schema text, hypertable_name text,
+        check_schema text, check_name text)
+    LEFT JOIN jsonb_to_recordset(input->'bgw_job') zones (id integer, timezone text) ON id = job_id,
+    to_regclass(quote_ident(hypertable_schema) || '.' || quote_ident(hypertable_name)) named
 ),
 own_types AS (
     SELECT t.oid, typtype, typrelid FROM pg_type t LEFT JOIN pg_class c ON c.oid = typrelid
@@ -75,11 +101,12 @@ kept_types AS (
 attribute_types AS (
     SELECT attrelid::regclass AS rel, attnum, atttypid AS type_id, atttypmod AS modifier FROM pg_attribute
     WHERE attnum > 0 AND NOT attisdropped
-      AND attrelid IN (SELECT rel::oid FROM tables UNION ALL SELECT typrelid FROM own_types)
+      AND attrelid IN (SELECT rel::oid FROM tables UNION ALL SELECT typrelid FROM own_types
+                       UNION ALL SELECT store FROM aggregates)
     UNION ALL
     SELECT rel, attnum, typbasetype, typtypmod FROM attribute_types JOIN pg_type ON oid = type_id WHERE typtype = 'd'
 ),
-attributes AS (
+mapped_attributes AS (
     SELECT rel, c.attnum, attname, attnotnull, attidentity, attgenerated, type_id, t.typelem AS element_id,
            pg_get_expr(adbin, adrelid) AS expression, format_type(atttypid, atttypmod) AS source_type,
            CASE WHEN atttypmod >= 0 AND (t.typname IN ('_timestamptz', '_timestamp', '_time', '_timetz', '_interval')
@@ -93,6 +120,11 @@ attributes AS (
     JOIN pg_type t ON t.oid = type_id AND t.typtype <> 'd'
     JOIN pg_attribute a ON attrelid = rel AND a.attnum = c.attnum
     LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = c.attnum
+),
+attributes AS (
+    SELECT *, CASE WHEN target_type = 'text' AND type_id <> 'text'::regtype THEN 'other'
+                   ELSE type_id::regtype::text END AS checked_type
+    FROM mapped_attributes
 ),
 columns AS (SELECT * FROM attributes WHERE rel IN (SELECT rel FROM tables)),
 domains AS (

@@ -1,6 +1,6 @@
 -- Differences between source and target that no statement shows.
 SELECT format('column %s.%I of type %s becomes %s', rel, attname, source_type, target_type)
-FROM attributes WHERE source_type <> target_type
+FROM attributes WHERE source_type <> target_type AND rel NOT IN (SELECT store FROM aggregates)
 UNION ALL
 SELECT format('constraint %I of domain %s is not valid, and is not copied', conname, d.oid::regtype)
 FROM domains d JOIN pg_constraint ON contypid = d.oid WHERE NOT convalidated
@@ -13,7 +13,8 @@ SELECT format('row security of %s is not copied', rel) FROM tables WHERE relrows
 UNION ALL
 SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
 UNION ALL
-SELECT format('foreign table %s is not copied', rel) FROM relations WHERE relkind = 'f'
+SELECT format('foreign table %s is not copied', rel) FROM relations
+WHERE relkind = 'f' AND rel NOT IN (SELECT inhrelid FROM pg_inherits JOIN hypertables h ON h.rel = inhparent)
 UNION ALL
 SELECT format('rule %I of %s is not copied', rulename, rel)
 FROM relations JOIN pg_rewrite ON ev_class = rel WHERE rulename <> '_RETURN'
@@ -23,8 +24,20 @@ FROM relations JOIN pg_trigger ON tgrelid = rel WHERE NOT tgisinternal AND tgena
 UNION ALL
 SELECT format('aggregate or window function %s is not copied', oid::regprocedure) FROM routines WHERE prokind IN ('a', 'w')
 UNION ALL
-SELECT format('%s stores summaries of the toolkit, so its buckets without raw rows are not copied', rel)
+SELECT format('%s stores summaries of the toolkit, so it is computed anew; its rows are kept in a table as texts', rel)
 FROM aggregates WHERE has_summaries
+UNION ALL
+SELECT format('materialized view %s is computed anew', rel) FROM relations WHERE relkind = 'm'
+UNION ALL
+SELECT 'large objects are not copied' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
+UNION ALL
+SELECT format('job %s (%s of %s) is scheduled, and ends the import if it changes a chunk; pause it with alter_job',
+              job_id, proc_name, rel)
+FROM jobs JOIN relations USING (rel) WHERE is_running AND is_policy AND proc_name !~ 'refresh'
+UNION ALL
+SELECT format('the functions of extension %I are called without the schema %s', extname, extnamespace::regnamespace)
+FROM pg_extension
+WHERE extname ~ '^(timescaledb|uuid-ossp$|pgcrypto$)' AND extnamespace::regnamespace::text <> 'public'
 UNION ALL
 SELECT format('extension %I is not copied', extname) FROM pg_extension WHERE extname !~ '^(plpgsql$|timescaledb)'
 ORDER BY 1

@@ -9,8 +9,7 @@ SELECT rel::text AS name,
        names, types
 FROM tables t
 JOIN (SELECT rel, array_agg(quote_ident(attname) ORDER BY attnum) AS names,
-             array_agg(CASE WHEN target_type = 'text' AND type_id <> 'text'::regtype THEN 'other'
-                       ELSE type_id::regtype::text END ORDER BY attnum) AS types
+             array_agg(checked_type ORDER BY attnum) AS types
       FROM columns WHERE attgenerated = '' GROUP BY rel) copied USING (rel)
 LEFT JOIN (SELECT * FROM dimensions WHERE dimension_number = 1) d USING (rel)
 LEFT JOIN new_hypertables n USING (rel)

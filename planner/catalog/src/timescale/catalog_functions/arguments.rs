@@ -68,6 +68,13 @@ impl Call {
         })
     }
 
+    pub(super) fn big_integer(&mut self) -> Result<Option<i64>, SqlError> {
+        Ok(match self.value(&SqlType::Int8)? {
+            Some(ScalarValue::Int64(number)) => number,
+            _ => None,
+        })
+    }
+
     pub(super) fn interval(&mut self) -> Result<Option<IntervalMonthDayNano>, SqlError> {
         Ok(match self.value(&SqlType::Interval)? {
             Some(ScalarValue::IntervalMonthDayNano(interval)) => interval,

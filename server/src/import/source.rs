@@ -1,0 +1,160 @@
+//! The sessions in the source: what they refuse to read, and how they keep out of the application's way.
+//!
+//! All readers share one snapshot, but hold locks only while they read a piece. So a job of the source can compress or
+//! drop a chunk between two pieces. Such a chunk looks empty under the snapshot, which [`Layout`] notices.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tokio_postgres::{Client, Error};
+
+use super::connection::{Server, Tried, first_row, literal};
+use crate::failure::Failure;
+
+/// The last minor version of TimescaleDB 2 whose catalog is known here.
+const MINOR_MAX: u32 = 29;
+/// Longest time for which another session of the source waits for a reader. Its queries queue behind such a session.
+const BLOCKING_MAX: Duration = Duration::from_secs(3);
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Compiling the catalog queries would take far longer than running them.
+const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET jit = off; SET lock_timeout = '30s'";
+/// Without one of these settings, TimescaleDB leaves out compressed or tiered chunks.
+const READ_ALL: &str = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN (
+    'timescaledb.enable_optimizations', 'timescaledb.enable_transparent_decompression',
+    'timescaledb.enable_columnarscan', 'timescaledb.enable_tiered_reads', 'timescaledb.enable_osm_reads')";
+const EXTENSION: &str = "SELECT extversion, (
+        SELECT min(name) FROM unnest(ARRAY['timescaledb.restoring', 'timescaledb.disable_load']) name
+        WHERE nullif(current_setting(name, true), '')::boolean)
+    FROM pg_extension WHERE extname = 'timescaledb'";
+const FILES: &str = "
+    WITH RECURSIVE parts AS (
+        SELECT name, to_regclass(name)::oid AS part FROM unnest($1::text[]) name
+        UNION ALL SELECT name, inhrelid FROM parts JOIN pg_inherits ON inhparent = part)
+    SELECT name, format('file %s %s', oid, relfilenode) FROM parts JOIN pg_class ON oid = part";
+/// A chunk's row changes when the chunk is compressed, recompressed or decompressed.
+const CHUNKS: &str = "
+    UNION ALL SELECT name, format('chunk %s %s', c.id, c.xmin) FROM unnest($1::text[]) name
+    JOIN _timescaledb_catalog.hypertable h ON to_regclass(format('%I.%I', schema_name, table_name)) = to_regclass(name)
+    JOIN _timescaledb_catalog.chunk c ON hypertable_id = h.id";
+
+pub struct Source {
+    /// A session without the snapshot, which sees the source as it is now.
+    present: Client,
+    reader_ids: Vec<String>,
+    pub has_timescaledb: bool,
+}
+
+/// Where the rows of some tables lie, as pairs of a table and one of its parts.
+pub struct Layout<'a> {
+    source: &'a Source,
+    tables: Vec<String>,
+    parts: BTreeSet<(String, String)>,
+}
+
+impl Source {
+    /// Opens `count` readers. `trusted` is a newer version of TimescaleDB for which the user vouches.
+    pub async fn open(server: &Server, count: u16, trusted: Option<&str>) -> Result<(Self, Vec<Client>), Failure> {
+        let present = server.connect().await.tried("connect to the source")?;
+        let extension = first_row(&present, EXTENSION).await.tried("read the source's extensions")?;
+        if let [version, switch] = extension.as_slice() {
+            check_extension(version, switch, trusted)?;
+        }
+        let (mut readers, mut reader_ids, mut snapshot) = (Vec::new(), Vec::new(), None);
+        for _ in 0..count {
+            let reader = server.connect().await.tried("connect to the source")?;
+            reader_ids.push(begin(&reader, &mut snapshot).await.tried("take a snapshot of the source")?);
+            readers.push(reader);
+        }
+        Ok((Self { present, reader_ids, has_timescaledb: !extension.is_empty() }, readers))
+    }
+
+    /// Runs the work, and ends it as soon as it has held up another session of the source for too long.
+    pub async fn giving_way(&self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+        let blocked = tokio::select! {
+            result = work => return result,
+            blocked = self.await_blocked() => blocked.tried("watch the source's locks")?,
+        };
+        // A reader within a long statement would notice the closed connection only at its end.
+        let ending = format!("SELECT pg_terminate_backend(id) FROM unnest(ARRAY[{}]) id", self.reader_ids.join(", "));
+        self.present.batch_execute(&ending).await.tried("end the import's sessions in the source")?;
+        Err(Failure::failed(format!(
+            "the import has given way to {blocked} of the source, which waited for one of its locks; \
+             pause the source's jobs and migrations, and run the command again to resume"
+        )))
+    }
+
+    async fn await_blocked(&self) -> Result<String, Error> {
+        let readers = format!("ARRAY[{}]", self.reader_ids.join(", "));
+        let query = format!(
+            "SELECT format('process %s (%s)', pid, application_name) FROM pg_locks JOIN pg_stat_activity USING (pid)
+             WHERE NOT granted AND pid <> ALL ({readers}) AND pg_blocking_pids(pid) && {readers} ORDER BY pid"
+        );
+        let mut last_free = Instant::now();
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            match first_row(&self.present, &query).await?.pop() {
+                Some(blocked) if last_free.elapsed() > BLOCKING_MAX => return Ok(blocked),
+                Some(_) => {}
+                None => last_free = Instant::now(),
+            }
+        }
+    }
+
+    /// The layout of the tables at a reader's snapshot.
+    pub async fn layout(&self, reader: &Client, tables: Vec<String>) -> Result<Layout<'_>, Failure> {
+        Ok(Layout { source: self, parts: self.parts(reader, &tables).await?, tables })
+    }
+
+    async fn parts(&self, client: &Client, tables: &[String]) -> Result<BTreeSet<(String, String)>, Failure> {
+        let query = format!("{FILES}{}", if self.has_timescaledb { CHUNKS } else { "" });
+        let rows = client.query(&query, &[&tables]).await.tried("read the source's chunks")?;
+        Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+    }
+}
+
+impl Layout<'_> {
+    /// Fails if rows may have escaped the snapshot. New chunks do no harm.
+    pub async fn check_kept(&self) -> Result<(), Failure> {
+        let present = self.source.parts(&self.source.present, &self.tables).await?;
+        let Some((table, _)) = self.parts.difference(&present).next() else { return Ok(()) };
+        Err(Failure::failed(format!(
+            "the source has compressed, dropped or rewritten a part of {table} during the import, which hides rows \
+             from its snapshot; pause the source's jobs, and run the command again to resume"
+        )))
+    }
+}
+
+/// Gives up a reader's locks. Its snapshot stays.
+pub async fn release(reader: &Client) -> Result<(), Failure> {
+    reader.batch_execute("ROLLBACK TO unlocked").await.tried("release the locks in the source")
+}
+
+/// Begins a reader's transaction, and returns the id of its process. The first reader exports the snapshot.
+async fn begin(reader: &Client, snapshot: &mut Option<String>) -> Result<String, Error> {
+    reader.batch_execute(READ_ALL).await?;
+    reader.batch_execute(BEGIN_SNAPSHOT).await?;
+    match snapshot {
+        Some(name) => reader.batch_execute(&format!("SET TRANSACTION SNAPSHOT {}", literal(name))).await?,
+        None => *snapshot = first_row(reader, "SELECT pg_export_snapshot()").await?.pop(),
+    }
+    Ok(first_row(reader, "SAVEPOINT unlocked; SELECT pg_backend_pid()").await?.concat())
+}
+
+/// `switch` is a setting that has turned the extension off, or empty.
+fn check_extension(version: &str, switch: &str, trusted: Option<&str>) -> Result<(), Failure> {
+    let minor = version.strip_prefix("2.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    let reason = match minor {
+        None => format!("it has TimescaleDB {version}, and the import knows only 2.0 to 2.{MINOR_MAX}"),
+        Some(minor) if minor > MINOR_MAX && trusted != Some(version) => format!(
+            "its TimescaleDB {version} is newer than 2.{MINOR_MAX}; \
+             pass --trust-version {version}, and compare the row counts yourself"
+        ),
+        Some(_) if !switch.is_empty() => format!("{switch} is on, so compressed chunks would be read as empty"),
+        Some(_) => return Ok(()),
+    };
+    Err(refusal(&reason))
+}
+
+pub fn refusal(reason: &str) -> Failure {
+    Failure::failed(format!("the source is refused: {reason}"))
+}
