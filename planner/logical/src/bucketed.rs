@@ -142,7 +142,10 @@ impl BucketedQuery {
 
 fn refusal(expr: &Expr) -> Option<SqlError> {
     Some(match expr {
-        Expr::Function(call) if call.over.is_some() => invalid("Window functions are not supported."),
+        Expr::Function(call) if call.over.is_some() => {
+            invalid("A refresh computes single buckets, but a window function also reads their neighbours.")
+                .with_hint("Call the window function in a view over the aggregate.")
+        }
         Expr::Function(call) if function_name(&call.name).is_some_and(|name| session::is_known(&name)) => {
             not_immutable()
         }
@@ -180,7 +183,9 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
             Ok(())
         }
         TableFactor::NestedJoin { table_with_joins, alias: None } => gather(table_with_joins, is_optional, found),
-        _ => Err(invalid("FROM must list tables, without subqueries, functions or new names of columns.")),
+        _ => Err(invalid("FROM must list tables, without subqueries, functions or new names of columns.").with_hint(
+            "A refresh follows the changes of listed tables only. Use LATERAL in a view over the aggregate.",
+        )),
     }
 }
 

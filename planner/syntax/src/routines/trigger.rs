@@ -58,7 +58,9 @@ impl CreateTrigger {
 
 fn is_for_rows(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if cursor.is_word("referencing") {
-        return Err(SqlError::unsupported("transition tables are not supported").with_hint("Use FOR EACH ROW."));
+        return Err(SqlError::unsupported("transition tables are not supported")
+            .with_detail("Data nodes change most rows by themselves, and no node holds all rows of a statement.")
+            .with_hint("Use FOR EACH ROW."));
     }
     if !cursor.eat_word("for") {
         return Ok(false);
