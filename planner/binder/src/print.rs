@@ -7,6 +7,7 @@ mod constants;
 mod expressions;
 mod calls;
 mod relations;
+mod described;
 
 use std::collections::HashSet;
 
@@ -14,6 +15,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::Name;
 
 pub use self::constants::{column_types, relation_constants, time_constants};
+pub use self::described::Describer;
 use self::relations::Shown;
 use crate::deeper;
 use crate::tree::{Cte, Distinct, Expr, Groups, Node, Order, Query, SetKind, SetOperation, Source};

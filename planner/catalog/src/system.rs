@@ -7,6 +7,8 @@ mod definitions;
 mod values;
 mod fixed;
 mod types;
+mod expressions;
+mod indexes;
 
 mod relations;
 
@@ -48,6 +50,7 @@ use datafusion::common::Result;
 pub use self::constants::EXTENSION;
 pub(crate) use self::definitions::PG_CATALOG;
 use self::definitions::{Definition, INFORMATION_SCHEMA};
+pub use self::expressions::Spelling;
 pub use self::extensions::is_optional_extension;
 pub(crate) use self::functions::find as find_function;
 pub(crate) use self::objects::StatementObjects;

@@ -15,7 +15,7 @@ use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
 use meridian_planner_binder::registry;
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::tree::{Distinct, Order, Query};
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_proto::SqlType;
@@ -177,7 +177,7 @@ impl<'a> Planning<'a> {
 
     fn lowered(&self, query: &Query, purpose: Purpose<'_>) -> Result<Planned, SqlError> {
         let mut lowering = Lowering::new(self.statement());
-        let (mut plan, columns) = lowering.statement(query, purpose)?;
+        let (mut plan, columns) = lowering.statement(with_order_of_keys(query).as_ref().unwrap_or(query), purpose)?;
         check_size(&plan)?;
         if lowering.has_subqueries {
             let has_as_of_joins = ["meridian.enable_leaves", "meridian.enable_join_pushdown"]
@@ -230,6 +230,13 @@ impl<'a> Planning<'a> {
     pub fn folded(&self, expr: Expr) -> Result<Option<ScalarValue>, SqlError> {
         Ok(simplified(self.base, expr, &Arc::new(DFSchema::empty()))?.as_literal().cloned())
     }
+}
+
+/// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY.
+fn with_order_of_keys(query: &Query) -> Option<Query> {
+    let Some(Distinct::On(keys)) = query.distinct.as_ref().filter(|_| query.order.is_empty()) else { return None };
+    let order = keys.iter().map(|key| Order { by: *key, is_descending: false, nulls_first: false }).collect();
+    Some(Query { order, ..query.clone() })
 }
 
 /// Whether a built-in function has this name.

@@ -68,6 +68,12 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             [Keyword::ON, Keyword::CONFLICT, _] if is(&tokens, at + 2, &Token::LParen) => {
                 quote_conflict_target(&mut tokens, at + 2)
             }
+            // sqlparser would read a first column of this name as another dialect's limit.
+            [Keyword::TOP, ..] => {
+                if let Token::Word(word) = &mut tokens[at].token {
+                    word.keyword = Keyword::NoKeyword;
+                }
+            }
             // In CREATE INDEX. Without inheritance, ONLY has no effect.
             [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
             [_, Keyword::ONLY, _] if precedes_table(&tokens, at) => only_to_hint(&mut tokens, at + 1),

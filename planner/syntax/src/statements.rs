@@ -8,6 +8,7 @@ pub mod sequences;
 pub mod columns;
 pub mod alter_table;
 pub mod constraints;
+pub mod indexes;
 pub mod hypertable;
 pub(crate) mod compression_settings;
 pub mod assignments;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, TimezoneInfo};
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
+};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_proto::SqlType;
@@ -64,12 +66,27 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
             SqlType::Array(_) => return Err(SqlError::unsupported("arrays of several dimensions are not supported")),
             element => SqlType::Array(Box::new(element)),
         },
-        DataType::Custom(name, arguments) => custom(&name.to_string(), arguments)?,
+        DataType::Custom(name, arguments) => custom(&unquoted(name), arguments)?,
         other => {
             let name = other.to_string();
             return Err(missing_type(&name).unwrap_or_else(|| unknown_type(&name)));
         }
     })
+}
+
+/// A name in quotes can be a type's name in the catalog, such as `"int4"`, but no keyword such as `"integer"`.
+fn unquoted(name: &ObjectName) -> String {
+    const KEYWORDS: &str = "bigint boolean char character dec decimal float int integer real smallint";
+    let part = |part: &ObjectNamePart| match part.as_ident().map(|ident| ident.value.as_str()) {
+        Some(word)
+            if !word.contains(|letter: char| letter.is_uppercase() || letter == ' ')
+                && !KEYWORDS.split(' ').any(|keyword| keyword == word) =>
+        {
+            word.to_owned()
+        }
+        _ => part.to_string(),
+    };
+    name.0.iter().map(part).collect::<Vec<_>>().join(".")
 }
 
 fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {

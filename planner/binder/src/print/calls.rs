@@ -9,11 +9,11 @@ use crate::tree::{Aggregate, Call, Expr, FrameBound, FrameUnits, Order, Window};
 use crate::types::Part;
 
 /// Functions that are called without parentheses.
-const BARE: &str = "current_catalog current_date current_role current_schema current_time current_timestamp \
-                    current_user localtime localtimestamp session_user user";
+pub(super) const BARE: &str = "current_catalog current_date current_role current_schema current_time \
+                               current_timestamp current_user localtime localtimestamp session_user user";
 
 /// Functions whose arguments have a grammar of their own unless the name has quotes.
-const KEYWORDS: [&str; 5] = ["extract", "overlaps", "overlay", "position", "substring"];
+pub(super) const KEYWORDS: [&str; 5] = ["extract", "overlaps", "overlay", "position", "substring"];
 
 impl<'a> Printer<'a> {
     pub(super) fn call(&mut self, call: &'a Call) -> String {

@@ -85,7 +85,7 @@ pub(super) fn constant(value: &ScalarValue, expr: &Expr, style: Style) -> String
     }
 }
 
-fn text_of(value: &ScalarValue, expr: &Expr) -> Option<String> {
+pub(super) fn text_of(value: &ScalarValue, expr: &Expr) -> Option<String> {
     let typmod = match value {
         ScalarValue::Utf8(text) if expr.of != Type::Numeric => return text.clone(),
         ScalarValue::UInt32(oid) => return oid.map(|oid| oid.to_string()),

@@ -157,7 +157,7 @@ fn quantifier(is_all: bool) -> &'static str {
     if is_all { "ALL" } else { "ANY" }
 }
 
-fn words_of(test: Test) -> &'static str {
+pub(super) fn words_of(test: Test) -> &'static str {
     match test {
         Test::Null => "NULL",
         Test::NotNull => "NOT NULL",
@@ -168,7 +168,7 @@ fn words_of(test: Test) -> &'static str {
     }
 }
 
-fn name_of(choice: Choice) -> &'static str {
+pub(super) fn name_of(choice: Choice) -> &'static str {
     match choice {
         Choice::Coalesce => "COALESCE",
         Choice::Greatest => "GREATEST",

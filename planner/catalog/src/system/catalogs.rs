@@ -5,7 +5,7 @@ use meridian_proto::role::ObjectClass;
 use meridian_proto::workspace::workspace_of;
 
 use super::code::PG_PROC;
-use super::constants::{EXTENSION_ABOUT, EXTENSION_OID, PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
+use super::constants::{EXTENSION_OID, PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
 use super::types::is_array;
@@ -16,9 +16,8 @@ use crate::actor::access_list;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 use crate::timescale::cluster_views::MERIDIAN_INFORMATION;
 
-/// OIDs of the access methods of tables and indexes in `pg_am`.
+/// OID of the access method of tables in `pg_am`.
 const HEAP: u32 = 2;
-const BTREE: u32 = 403;
 /// Schema of the tables that the gateway keeps for itself.
 const OWN_SCHEMA: &str = "_meridian";
 /// Maximum number of columns of a table in PostgreSQL.
@@ -41,10 +40,10 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
             let composites = enums::composites(catalog);
             of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites)).collect()
         }
-        "pg_attrdef" => of_statement(catalog).iter().flat_map(defaults).collect(),
+        "pg_attrdef" => of_statement(catalog).into_iter().flat_map(|of| defaults(&of.respelled(catalog))).collect(),
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
-        "pg_description" => std::iter::once(comment()).chain(comments::rows(catalog)).collect(),
+        "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),
         "pg_type" => [enums::types(catalog), domains::types(catalog)].concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
@@ -65,7 +64,7 @@ fn class(relation: &RelationRow) -> Named {
         RelationKind::Table => ("r", HEAP),
         RelationKind::View => ("v", 0),
         RelationKind::Materialized { .. } => ("m", HEAP),
-        RelationKind::Index => ("i", BTREE),
+        RelationKind::Index => ("i", relation.index_method),
         RelationKind::Sequence => ("S", 0),
         RelationKind::Composite => ("c", 0),
     };
@@ -187,6 +186,6 @@ fn members(catalog: &StatementCatalog) -> Vec<Named> {
     functions.chain(schemas).chain(views).map(member).collect()
 }
 
-fn comment() -> Named {
-    vec![("objoid", EXTENSION_OID.into()), ("classoid", PG_EXTENSION.into()), ("description", EXTENSION_ABOUT.into())]
+fn comment((extension, about): (u32, &str)) -> Named {
+    vec![("objoid", extension.into()), ("classoid", PG_EXTENSION.into()), ("description", about.into())]
 }

@@ -8,12 +8,15 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::{ColumnId, TableId};
 
+use super::expressions::Spelling;
+use super::indexes::Index;
 use super::relations::{is_index, schemas};
 use super::values::{Named, Value, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
 /// A constraint with what it stands in.
 struct Held<'a> {
+    catalog: &'a StatementCatalog,
     tables: &'a [Arc<Table>],
     table: &'a Table,
     constraint: &'a Constraint,
@@ -22,7 +25,7 @@ struct Held<'a> {
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
     let make: fn(&Held, u32) -> Option<Named> = match relation {
         "pg_constraint" => constraint_row,
-        "pg_index" => index_row,
+        "pg_index" => |held, _| Some(held.index(false)?.row()),
         "pg_indexes" => indexes_row,
         "pg_stat_all_indexes" | "pg_stat_user_indexes" | "pg_statio_all_indexes" | "pg_statio_user_indexes" => {
             counted_index
@@ -55,7 +58,9 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
                 row
             };
             let mut rows = each(catalog, |held| match &held.constraint.kind {
-                ConstraintKind::Check(text) => vec![clause(held.table, &held.constraint.name, format!("(({text}))"))],
+                ConstraintKind::Check(text) => {
+                    vec![clause(held.table, &held.constraint.name, format!("({})", held.condition(text, false)))]
+                }
                 _ => Vec::new(),
             });
             rows.extend(not_nulls(catalog, |table, name, column| {
@@ -76,15 +81,15 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
 }
 
 /// `pg_get_constraintdef`
-pub(super) fn definition(catalog: &StatementCatalog, oid: u32) -> Option<String> {
-    found(catalog, oid, |held| held.definition(catalog))
+pub(super) fn definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) -> Option<String> {
+    found(catalog, oid, |held| held.definition(is_pretty))
 }
 
-/// `pg_get_indexdef`; `column`: the name of that one alone, counted from 1.
-pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usize) -> Option<String> {
+/// `pg_get_indexdef`; `column`: that one alone, counted from 1.
+pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usize, is_pretty: bool) -> Option<String> {
     found(catalog, oid, |held| match column {
-        0 => held.index_definition(),
-        number => held.parts().into_iter().nth(number - 1),
+        0 => held.index_definition(is_pretty),
+        number => held.index(is_pretty)?.part(number - 1),
     })
 }
 
@@ -92,13 +97,13 @@ fn found(catalog: &StatementCatalog, oid: u32, tell: impl Fn(&Held) -> Option<St
     let tables = catalog.tables();
     let all = tables.iter().flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)));
     let (table, constraint) = all.into_iter().find(|(_, constraint)| constraint.oid == oid)?;
-    tell(&Held { tables: &tables, table, constraint })
+    tell(&Held { catalog, tables: &tables, table, constraint })
 }
 
 fn each(catalog: &StatementCatalog, rows: impl Fn(&Held) -> Vec<Named>) -> Vec<Named> {
     let tables = catalog.tables();
     let of_table = |table: &Arc<Table>| -> Vec<Named> {
-        let held = table.constraints.iter().map(|constraint| Held { tables: &tables, table, constraint });
+        let held = table.constraints.iter().map(|constraint| Held { catalog, tables: &tables, table, constraint });
         held.flat_map(|held| rows(&held)).collect()
     };
     tables.iter().flat_map(of_table).collect()
@@ -129,10 +134,12 @@ impl Held<'_> {
         names(self.table, columns).iter().map(|name| quote_identifier(name)).collect()
     }
 
-    /// The columns and expressions of an index, as SQL.
-    fn parts(&self) -> Vec<String> {
-        let key = self.constraint.key().filter(|key| !key.parts.is_empty());
-        key.map_or_else(|| self.column_names(&self.constraint.columns), |key| key.parts.clone())
+    fn index(&self, is_pretty: bool) -> Option<Index<'_>> {
+        Index::new(self.catalog, self.table, self.constraint, is_pretty)
+    }
+
+    fn condition(&self, text: &str, is_pretty: bool) -> String {
+        Spelling::of_table(self.catalog, self.table, is_pretty).value(text)
     }
 
     /// The key that a reference points to.
@@ -142,19 +149,19 @@ impl Held<'_> {
     }
 
     /// `None` for an index that is no constraint.
-    fn definition(&self, catalog: &StatementCatalog) -> Option<String> {
+    fn definition(&self, is_pretty: bool) -> Option<String> {
         let columns = self.column_names(&self.constraint.columns).join(", ");
         Some(match &self.constraint.kind {
             ConstraintKind::Key(key) if key.is_index => return None,
             ConstraintKind::Key(key) if key.is_primary => format!("PRIMARY KEY ({columns})"),
             ConstraintKind::Key(key) if key.nulls_equal => format!("UNIQUE NULLS NOT DISTINCT ({columns})"),
             ConstraintKind::Key(_) => format!("UNIQUE ({columns})"),
-            ConstraintKind::Check(text) => format!("CHECK (({}))", catalog.with_short_type_names(text)),
+            ConstraintKind::Check(text) => format!("CHECK ({})", self.condition(text, is_pretty)),
             ConstraintKind::Foreign(foreign) => {
                 let other = self.other(foreign.table)?;
                 let referred: Vec<_> =
                     names(other, &foreign.columns).iter().map(|name| quote_identifier(name)).collect();
-                let name = if catalog.searches(&other.namespace) {
+                let name = if self.catalog.searches(&other.namespace) {
                     quote_identifier(&other.name)
                 } else {
                     format!("{}.{}", quote_identifier(&other.namespace), quote_identifier(&other.name))
@@ -177,20 +184,11 @@ impl Held<'_> {
         })
     }
 
-    fn index_definition(&self) -> Option<String> {
-        let unique = if self.constraint.key().is_some() { "UNIQUE " } else { "" };
-        let columns = match &self.constraint.kind {
-            ConstraintKind::Index(text) => text.clone(),
-            ConstraintKind::Key(key) => {
-                let nulls = if key.nulls_equal { " NULLS NOT DISTINCT" } else { "" };
-                let condition = key.condition.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
-                format!("btree ({}){nulls}{condition}", self.parts().join(", "))
-            }
-            _ => return None,
-        };
-        let (name, schema) = (quote_identifier(&self.constraint.name), quote_identifier(&self.table.namespace));
-        let table = quote_identifier(&self.table.name);
-        Some(format!("CREATE {unique}INDEX {name} ON {schema}.{table} USING {columns}"))
+    fn index_definition(&self, is_pretty: bool) -> Option<String> {
+        let Table { namespace, name, .. } = self.table;
+        let schema = Some(namespace).filter(|schema| !is_pretty || !self.catalog.searches(schema));
+        let path: Vec<_> = schema.into_iter().chain([name]).map(|name| quote_identifier(name)).collect();
+        Some(self.index(is_pretty)?.definition(&path.join(".")))
     }
 }
 
@@ -267,47 +265,12 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
         kind => {
             row.extend([("confupdtype", " ".into()), ("confdeltype", " ".into()), ("confmatchtype", " ".into())]);
             match kind {
-                ConstraintKind::Check(text) => row.push(("conbin", text.as_str().into())),
+                ConstraintKind::Check(text) => row.push(("conbin", held.condition(text, false).into())),
                 _ => row.push(("conindid", constraint.oid.into())),
             }
         }
     }
     Some(row)
-}
-
-fn index_row(held: &Held, _schema: u32) -> Option<Named> {
-    let Held { table, constraint, .. } = held;
-    if !is_index(constraint) {
-        return None;
-    }
-    let key = constraint.key();
-    let count = held.parts().len();
-    // An expression has the place 0.
-    let place = |part: &String| {
-        let is_named = |name: &String| *part == *name || *part == format!("\"{name}\"");
-        table.schema.columns.iter().position(|column| is_named(&column.name)).map_or(0, |place| place as i64 + 1)
-    };
-    let computed =
-        key.filter(|key| !key.parts.is_empty()).map(|key| Value::Numbers(key.parts.iter().map(place).collect()));
-    let zeros = || Value::Numbers(vec![0; count]);
-    Some(vec![
-        ("indexrelid", constraint.oid.into()),
-        ("indrelid", table.id.0.into()),
-        ("indnatts", (count as i64).into()),
-        ("indnkeyatts", (count as i64).into()),
-        ("indisunique", key.is_some().into()),
-        ("indnullsnotdistinct", key.is_some_and(|key| key.nulls_equal).into()),
-        ("indisprimary", key.is_some_and(|key| key.is_primary).into()),
-        ("indimmediate", true.into()),
-        ("indisvalid", true.into()),
-        ("indisready", true.into()),
-        ("indislive", true.into()),
-        ("indkey", computed.unwrap_or_else(|| places(table, &constraint.columns))),
-        ("indpred", key.and_then(|key| key.condition.as_deref()).map_or(Value::Null, Value::from)),
-        ("indcollation", zeros()),
-        ("indclass", zeros()),
-        ("indoption", zeros()),
-    ])
 }
 
 /// A row of a statistics view, which has no figures.
@@ -328,7 +291,7 @@ fn indexes_row(held: &Held, _schema: u32) -> Option<Named> {
         ("schemaname", held.table.namespace.as_str().into()),
         ("tablename", held.table.name.as_str().into()),
         ("indexname", held.constraint.name.as_str().into()),
-        ("indexdef", held.index_definition()?.into()),
+        ("indexdef", held.index_definition(false)?.into()),
     ])
 }
 

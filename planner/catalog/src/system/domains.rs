@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_planner_syntax::tokens::{offset_of, tokenize};
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 
 use super::enums::{array_row, composites, layout};
+use super::expressions::Spelling;
 use super::relations::schemas;
 use super::types::type_row;
 use super::values::Named;
@@ -78,7 +82,7 @@ pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {
                 ("contypid", object.oid.into()),
                 ("convalidated", true.into()),
                 ("conislocal", true.into()),
-                ("conbin", condition(check).into()),
+                ("conbin", condition(catalog, domain, check, false).into()),
                 ("confupdtype", " ".into()),
                 ("confdeltype", " ".into()),
                 ("confmatchtype", " ".into()),
@@ -89,11 +93,34 @@ pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// `pg_get_constraintdef`
-pub(super) fn definition(catalog: &StatementCatalog, oid: u32) -> Option<String> {
-    let texts = |domain: &Domain| domain.checks.iter().filter(|of| of.oid == oid).filter_map(condition).collect();
+pub(super) fn definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) -> Option<String> {
+    let texts = |domain: &Domain| {
+        let checks = domain.checks.iter().filter(|of| of.oid == oid);
+        checks.filter_map(|check| condition(catalog, domain, check, is_pretty)).collect()
+    };
     each::<String>(catalog, |_, domain, _| texts(domain)).pop().map(|text| format!("CHECK ({text})"))
 }
 
-pub(super) fn condition(check: &Constraint) -> Option<String> {
-    if let ConstraintKind::Check(text) = &check.kind { Some(format!("({text})")) } else { None }
+pub(super) fn condition(
+    catalog: &StatementCatalog,
+    domain: &Domain,
+    check: &Constraint,
+    is_pretty: bool,
+) -> Option<String> {
+    let ConstraintKind::Check(text) = &check.kind else { return None };
+    let value = Column { name: "value".to_owned(), ..domain.value.clone() };
+    let shown = Spelling::new(catalog, "", &[value], is_pretty).respelled(text, &[]);
+    Some(shown.and_then(|shown| with_keyword(&shown)).unwrap_or_else(|| format!("({text})")))
+}
+
+/// The condition with its only column spelled as the keyword VALUE.
+fn with_keyword(condition: &str) -> Option<String> {
+    let mut text = condition.to_owned();
+    for token in tokenize(condition).ok()? {
+        if matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value == "value") {
+            let start = offset_of(condition, token.span.start);
+            text.get_mut(start..start + "value".len())?.make_ascii_uppercase();
+        }
+    }
+    Some(text)
 }

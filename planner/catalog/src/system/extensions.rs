@@ -24,6 +24,11 @@ const EXTENSIONS: [Extension; 3] = [
     Extension { oid: UNUSED_OID + 1, name: "uuid-ossp", version: "1.1", about: "UUIDs of versions 1, 3, 4 and 5" },
 ];
 
+/// The language of routines, which PostgreSQL lists as an extension in `pg_catalog`.
+const PLPGSQL: Extension =
+    Extension { oid: 13_561, name: "plpgsql", version: "1.0", about: "PL/pgSQL procedural language" };
+const PG_CATALOG_OID: u32 = 11;
+
 /// Whether a database has the extension only after CREATE EXTENSION.
 #[must_use]
 pub fn is_optional_extension(name: &str) -> bool {
@@ -36,11 +41,11 @@ pub(super) fn installed(catalog: &StatementCatalog) -> Vec<Named> {
             ("oid", extension.oid.into()),
             ("extname", extension.name.into()),
             ("extowner", BOOTSTRAP.0.into()),
-            ("extnamespace", PUBLIC_SCHEMA_OID.into()),
+            ("extnamespace", if extension.oid == PLPGSQL.oid { PG_CATALOG_OID } else { PUBLIC_SCHEMA_OID }.into()),
             ("extversion", extension.version.into()),
         ]
     };
-    EXTENSIONS.iter().filter(|extension| is_installed(catalog, extension)).map(row).collect()
+    all().filter(|extension| is_installed(catalog, extension)).map(row).collect()
 }
 
 pub(super) fn available(catalog: &StatementCatalog) -> Vec<Named> {
@@ -52,10 +57,20 @@ pub(super) fn available(catalog: &StatementCatalog) -> Vec<Named> {
             ("comment", extension.about.into()),
         ]
     };
-    EXTENSIONS.iter().map(row).collect()
+    all().map(row).collect()
+}
+
+/// The OID and the comment of each installed extension.
+pub(super) fn comments(catalog: &StatementCatalog) -> impl Iterator<Item = (u32, &'static str)> {
+    all().filter(|extension| is_installed(catalog, extension)).map(|extension| (extension.oid, extension.about))
+}
+
+fn all<'a>() -> impl Iterator<Item = &'a Extension> {
+    EXTENSIONS.iter().chain([&PLPGSQL])
 }
 
 fn is_installed(catalog: &StatementCatalog, extension: &Extension) -> bool {
     let database = catalog.view.database(catalog.view.current_database());
-    extension.name == EXTENSION || database.is_some_and(|of| of.extensions.iter().any(|name| name == extension.name))
+    !is_optional_extension(extension.name)
+        || database.is_some_and(|of| of.extensions.iter().any(|name| name == extension.name))
 }

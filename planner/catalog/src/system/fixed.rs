@@ -120,6 +120,22 @@ pub(super) fn functions() -> &'static [FunctionRow] {
     &FUNCTIONS
 }
 
+/// The OID of an access method; 0 for one that PostgreSQL lacks.
+pub(super) fn access_method(name: &str) -> u32 {
+    ROWS.get("pg_am").into_iter().flatten().find(|row| text(row, "amname") == name).map_or(0, |row| number(row, "oid"))
+}
+
+/// The OID of a method's operator class with this name, or else of its default one for a type; 0 if there is none.
+pub(super) fn operator_class(method: &str, name: Option<&str>, type_oid: u32) -> u32 {
+    let method = access_method(method);
+    let is_it = |row: &&Texts| match name {
+        Some(name) => text(row, "opcname") == name,
+        None => text(row, "opcdefault") == "t" && number(row, "opcintype") == type_oid,
+    };
+    let mut classes = ROWS.get("pg_opclass").into_iter().flatten().filter(|row| number(row, "opcmethod") == method);
+    classes.find(is_it).map_or(0, |row| number(row, "oid"))
+}
+
 fn text(row: &Texts, name: &str) -> &'static str {
     row.iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text)
 }

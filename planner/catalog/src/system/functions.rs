@@ -9,14 +9,15 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::tokens::{Cursor, tokenize};
-use meridian_proto::RoleId;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::workspace::workspace_of;
+use meridian_proto::{RoleId, TableId};
 
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
 use super::call::Parameter::{Flag, Number, Object, Text};
 use super::call::{Arguments, Context, Function, Parameter, Run, object, of_statement, strict};
 use super::constants::{EXTENSION_ABOUT, EXTENSION_OID};
+use super::expressions::Spelling;
 use super::fixed::FunctionRow;
 use super::objects::{StatementObjects, function_by_oid};
 use super::privileges::PRIVILEGES;
@@ -72,21 +73,27 @@ static FUNCTIONS: &[Function] = &[
     strict("pg_client_encoding", &[], 0, Of(CatalogType::Name), |context, _| {
         Ok(context.environment.settings().text("client_encoding").into())
     }),
-    // Expressions are stored as SQL texts, so the argument is returned unchanged.
-    strict("pg_get_expr", &[Text, Number, Flag], 2, GivesText, |_, arguments| Ok(arguments.text(0).into())),
+    // Trees of expressions are SQL texts, in the form that is not pretty.
+    strict("pg_get_expr", &[Text, Number, Flag], 2, GivesText, |context, arguments| {
+        let (catalog, text) = (&context.objects.catalog, arguments.text(0));
+        let table =
+            arguments.oid(1).filter(|_| arguments.flag(2) == Some(true)).and_then(|id| catalog.table(TableId(id)));
+        let pretty = table.zip(text).and_then(|(of, text)| Spelling::of_table(catalog, &of, true).respelled(text, &[]));
+        Ok(pretty.as_deref().or(text).into())
+    }),
     strict("pg_get_constraintdef", &[Number, Flag], 1, GivesText, |context, arguments| {
-        let oid = arguments.oid(0);
+        let (oid, is_pretty) = (arguments.oid(0), arguments.flag(1) == Some(true));
         Ok(oid
             .and_then(|oid| {
-                constraints::definition(&context.objects.catalog, oid)
-                    .or_else(|| super::domains::definition(&context.objects.catalog, oid))
+                constraints::definition(&context.objects.catalog, oid, is_pretty)
+                    .or_else(|| super::domains::definition(&context.objects.catalog, oid, is_pretty))
             })
             .into())
     }),
     strict("pg_get_indexdef", &[Number, Number, Flag], 1, GivesText, |context, arguments| {
         let column = arguments.number(1).and_then(|column| usize::try_from(column).ok()).unwrap_or(0);
-        let oid = arguments.oid(0);
-        Ok(oid.and_then(|oid| constraints::index_definition(&context.objects.catalog, oid, column)).into())
+        let (oid, is_pretty) = (arguments.oid(0), arguments.flag(2) == Some(true));
+        Ok(oid.and_then(|oid| constraints::index_definition(&context.objects.catalog, oid, column, is_pretty)).into())
     }),
     absent("pg_get_partkeydef", &[Number]),
     absent("pg_get_partition_constraintdef", &[Number]),

@@ -9,6 +9,7 @@ use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
 use meridian_proto::object::Object;
 use meridian_proto::role::ObjectClass;
+use meridian_proto::workspace::workspace_of;
 
 use super::domains;
 use super::enums::user_type;
@@ -42,7 +43,9 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "schemata" => schemas(catalog).iter().map(|(oid, name)| schema(catalog, *oid, name)).collect(),
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
-        "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(catalog, &relation)).collect(),
+        "columns" => {
+            all().filter(RelationRow::has_rows).flat_map(|of| columns(catalog, &of.respelled(catalog))).collect()
+        }
         "domains" => {
             let all_domains = catalog.domains();
             domains::each(catalog, |object, domain, _| {
@@ -69,7 +72,10 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
                 let row = |check| {
                     [
                         constraint_named(database, object, check),
-                        vec![("check_clause", domains::condition(check).into())],
+                        vec![(
+                            "check_clause",
+                            domains::condition(catalog, domain, check, false).map(|of| format!("({of})")).into(),
+                        )],
                     ]
                     .concat()
                 };
@@ -111,9 +117,14 @@ pub(super) fn named(database: &str, relation: &RelationRow) -> Named {
 }
 
 fn table(database: &str, relation: &RelationRow) -> Named {
+    let table_type = match workspace_of(&relation.schema) {
+        Some(_) => "LOCAL TEMPORARY",
+        None if relation.is_view() => "VIEW",
+        None => "BASE TABLE",
+    };
     let mut row = named(database, relation);
     row.extend([
-        ("table_type", if relation.is_view() { "VIEW" } else { "BASE TABLE" }.into()),
+        ("table_type", table_type.into()),
         ("is_insertable_into", yes_or_no(relation.is_table()).into()),
         ("is_typed", "NO".into()),
     ]);

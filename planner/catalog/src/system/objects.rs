@@ -151,10 +151,16 @@ fn quoted(name: &str) -> String {
     meridian_hyperfunctions::quote_identifier(name)
 }
 
-/// The OID of the function with this name; fails if there are several.
+/// The OID of the function with this name, or with this name and these types of arguments; fails if there are several.
 fn function_oid(text: &str) -> Result<u32, SqlError> {
-    let name = Name::parse(text)?.name;
-    let mut named = functions().iter().filter(|function| function.name == name);
+    let (name, list) = text.strip_suffix(')').and_then(|head| head.split_once('(')).unzip();
+    let name = Name::parse(name.unwrap_or(text).trim_end())?.name;
+    let types = |list: &str| -> Result<Vec<u32>, SqlError> {
+        list.split(',').filter(|of| !of.trim().is_empty()).map(type_by_name).collect()
+    };
+    let types = list.map(types).transpose()?;
+    let fits = |function: &&FunctionRow| types.as_ref().is_none_or(|types| *types == function.arguments);
+    let mut named = functions().iter().filter(|function| function.name == name).filter(fits);
     match (named.next(), named.next()) {
         (Some(function), None) => Ok(function.oid),
         (Some(_), Some(_)) => {

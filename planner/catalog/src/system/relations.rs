@@ -18,6 +18,8 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{RoleId, SqlType, TableId};
 
 use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
+use super::expressions::Spelling;
+use super::indexes::{attributes, method_of};
 use crate::actor::{access_list, role_name};
 use crate::composites::base_type;
 use crate::relation::INTERNAL;
@@ -67,6 +69,8 @@ pub(super) struct RelationRow {
     /// Of a table: whether it has indexes, and how many CHECK constraints.
     pub has_indexes: bool,
     pub checks: usize,
+    /// Of an index: the OID of its access method.
+    pub index_method: u32,
     /// The WITH options of a hypertable.
     pub options: Option<Vec<String>>,
     /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
@@ -138,6 +142,7 @@ impl RelationRow {
             access: None,
             has_indexes: false,
             checks: 0,
+            index_method: 0,
             options: None,
             has_triggers: false,
             rows: None,
@@ -196,7 +201,7 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
             catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));
         for index in indexes {
-            let index = RelationRow::of_index(&table, index, schema);
+            let index = RelationRow::of_index(catalog, &table, index, schema);
             relations.push(RelationRow { owner: row.owner, owner_name: row.owner_name.clone(), ..index });
         }
         relations.push(row);
@@ -243,6 +248,19 @@ impl RelationRow {
         }
     }
 
+    /// The row with its defaults in PostgreSQL's spelling. That takes time, and few readers need it.
+    pub(super) fn respelled(mut self, catalog: &StatementCatalog) -> Self {
+        let has_defaults = self.is_table() && self.columns.iter().any(|column| column.default.is_some());
+        let Some(table) = has_defaults.then(|| catalog.table(TableId(self.oid))).flatten() else { return self };
+        let spelling = Spelling::of_table(catalog, &table, false);
+        for (row, column) in self.columns.iter_mut().zip(&table.schema.columns) {
+            if let Some(shown) = row.default.as_deref().and_then(|text| spelling.assigned(text, column)) {
+                row.default = Some(shown);
+            }
+        }
+        self
+    }
+
     /// The row with the owner and the privileges that the catalog has.
     fn owned(self, catalog: &StatementCatalog) -> Self {
         let class = if self.kind == RelationKind::Sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
@@ -256,15 +274,14 @@ impl RelationRow {
         }
     }
 
-    fn of_index(table: &Table, index: &Constraint, schema: (u32, &str)) -> Self {
-        let columns = index.columns.iter().filter_map(|id| table.schema.column(*id));
-        let columns = columns.map(|column| ColumnRow {
+    fn of_index(catalog: &StatementCatalog, table: &Table, index: &Constraint, schema: (u32, &str)) -> Self {
+        let columns = attributes(catalog, table, index).into_iter().map(|column| ColumnRow {
             default: None,
             not_null: false,
-            generated: None,
-            ..ColumnRow::of_column(table, column)
+            ..ColumnRow::of_value(&column, None)
         });
-        Self::new(index.oid, schema, &index.name, RelationKind::Index, numbered(columns))
+        let row = Self::new(index.oid, schema, &index.name, RelationKind::Index, numbered(columns));
+        Self { index_method: method_of(index), ..row }
     }
 
     /// `None` for an object that is no relation.
@@ -328,6 +345,13 @@ impl ColumnRow {
         let default = match &generated {
             Some(GeneratedKind::Identity { .. }) => None,
             Some(GeneratedKind::Stored(text)) => Some(format!("({text})")),
+            // PostgreSQL keeps a bare NULL only where it overrides a domain's default or needs a conversion.
+            None if column.default.as_deref() == Some("NULL")
+                && column.domain_oid().is_none()
+                && base_type(column).1 < 0 =>
+            {
+                None
+            }
             None => column.default.as_deref().map(shown_default),
         };
         Self {

@@ -9,6 +9,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::{ObjectChange, Statement};
 use meridian_planner_syntax::statements::alter_table::{IdentityChange, NewColumn};
 use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_from};
+use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -256,7 +257,12 @@ pub(crate) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlErro
 }
 
 pub(crate) fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
-    constraint.columns.contains(&column) || constraint.key().is_some_and(|key| is_computed_from(key, name))
+    match &constraint.kind {
+        _ if constraint.columns.contains(&column) => true,
+        ConstraintKind::Key(key) => is_computed_from(key, name),
+        ConstraintKind::Index(text) => IndexShape::parse(text).is_some_and(|index| index.names_column(name)),
+        _ => false,
+    }
 }
 
 /// Names of the generated columns whose expressions name a column.

@@ -13,6 +13,7 @@ use meridian_proto::schema::Column;
 use super::columns::{bare_text, new_column, stored_type, user_type};
 use super::constraints;
 use super::constraints::{ConstraintSpec, SpecKind, plain_column};
+use super::indexes::IndexShape;
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
@@ -253,10 +254,7 @@ pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlE
             condition: create.predicate.as_ref().map(bare_text),
         })
     } else {
-        let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
-        let columns: Vec<String> = create.columns.iter().map(ToString::to_string).collect();
-        let condition = create.predicate.as_ref().map_or_else(String::new, |of| format!(" WHERE ({of})"));
-        SpecKind::Index(format!("{method} ({}){condition}", columns.join(", ")))
+        SpecKind::Index(IndexShape::of_statement(&create).stored())
     };
     let spec = ConstraintSpec { name, columns, kind };
     let actions = vec![TableAction::AddIndex { spec, if_not_exists: create.if_not_exists }];

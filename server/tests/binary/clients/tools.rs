@@ -187,7 +187,10 @@ async fn grafanas_builder_and_panels_are_answered() {
     let panel = "AS \"time\", avg(idle) FROM cpu WHERE \"time\" BETWEEN '2024-01-01T00:00:00.5Z' AND '2024-01-02T00:00:00Z' \
                  GROUP BY 1 ORDER BY 1";
     for (query, expected) in [
-        ("SELECT current_setting('server_version_num')::int / 100, extversion FROM pg_extension", "1500|2.13.1"),
+        (
+            "SELECT current_setting('server_version_num')::int / 100, extversion FROM pg_extension WHERE extname = 'timescaledb'",
+            "1500|2.13.1",
+        ),
         (&tables, "cpu; -"),
         (&columns, "idle|float8; time|timestamptz"),
         (&format!("SELECT time_bucket('300.000s', \"time\") {panel}"), "2024-01-01 00:05:00+00|2"),

@@ -1,0 +1,131 @@
+//! Defaults, checks and the expressions of indexes in PostgreSQL's spelling. The catalog keeps them as they were
+//! written, and one that cannot be respelled is shown so.
+
+use std::sync::Arc;
+
+use meridian_pgtypes::{Format, to_text};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::{Binder, Clause, Given, Parameters, Purpose};
+use meridian_planner_binder::catalog::{Catalog, Found};
+use meridian_planner_binder::print::{Describer, time_constants};
+use meridian_planner_binder::registry::{Function, Kind};
+use meridian_planner_binder::tree::{Expr, Node, Query};
+use meridian_planner_binder::types::{DomainType, Enums, Field, Type};
+use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::schema::Column;
+
+use crate::statement_catalog::StatementCatalog;
+
+/// The columns that expressions may name.
+pub struct Spelling<'a> {
+    catalog: &'a StatementCatalog,
+    enums: Enums,
+    row: Given,
+    is_pretty: bool,
+}
+
+impl<'a> Spelling<'a> {
+    pub fn of_table(catalog: &'a StatementCatalog, table: &Table, is_pretty: bool) -> Self {
+        Self::new(catalog, &table.name, &table.schema.columns, is_pretty)
+    }
+
+    pub(super) fn new(catalog: &'a StatementCatalog, name: &str, columns: &[Column], is_pretty: bool) -> Self {
+        let enums = catalog.enums();
+        let row = Given { name: name.to_owned(), columns: columns.iter().map(|of| field(of, &enums)).collect() };
+        Self { catalog, enums, row, is_pretty }
+    }
+
+    /// The text of an expression. One that is shown as it was written gets parentheses.
+    pub fn value(&self, text: &str) -> String {
+        self.respelled(text, &[]).unwrap_or_else(|| format!("({})", self.catalog.with_short_type_names(text)))
+    }
+
+    /// The text of a value for a column; `None` for a text that is shown as it was written.
+    pub(super) fn assigned(&self, text: &str, column: &Column) -> Option<String> {
+        // A literal keeps its digits, but the fields of an interval decide what it means.
+        let field = field(column, &self.enums);
+        self.respelled(text, &[Field { typmod: field.typmod.filter(|_| field.of == Type::Interval), ..field }])
+    }
+
+    pub(super) fn type_of(&self, text: &str) -> Option<Type> {
+        Some(self.bind(text, &[])?.targets.pop()?.of)
+    }
+
+    /// The text of an index's expression, and whether that is a call.
+    pub(super) fn respelled_part(&self, text: &str) -> Option<(String, bool)> {
+        let is_call = match &self.bind(text, &[])?.targets.first()?.node {
+            Node::Call(call) => !call.function.is_operator(),
+            node => matches!(node, Node::Choice(..)),
+        };
+        Some((self.respelled(text, &[])?, is_call))
+    }
+
+    /// Dumps are made of these texts, so a text must be read back as the expression that it was printed from.
+    pub(super) fn respelled(&self, text: &str, to: &[Field]) -> Option<String> {
+        let describe = |query: &Query, is_pretty| {
+            Describer { query, is_pretty, is_searched: &|schema| self.catalog.searches(schema) }.describe()
+        };
+        // An older release has kept times as they were written, and each session reads them in its own way.
+        let is_fixed = |query: &Query| time_constants(query).iter().all(|(_, time)| text.contains(time));
+        let query = self.bind(text, to).filter(is_fixed)?;
+        let is_read_back = |shown: &String| {
+            shown == text || self.bind(shown, to).and_then(|again| describe(&again, false)).as_ref() == Some(shown)
+        };
+        let shown = describe(&query, false).filter(is_read_back)?;
+        self.of_session(&query).or_else(|| if self.is_pretty { describe(&query, true) } else { Some(shown) })
+    }
+
+    /// A constant time or interval, in the session's styles. Rails reads such a default as it reads a value.
+    fn of_session(&self, query: &Query) -> Option<String> {
+        let Expr { node: Node::Constant(value), of: of @ (Type::Interval | Type::Timestamptz), .. } =
+            query.targets.first()?
+        else {
+            return None;
+        };
+        let text = to_text(&of.sql_type(None), &value.to_array().ok()?, 0, &self.catalog.settings().format(None))?;
+        Some(format!("'{text}'::{of}"))
+    }
+
+    fn bind(&self, text: &str, to: &[Field]) -> Option<Query> {
+        let (format, mut parameters) = (Format::default(), Parameters::default());
+        let purpose = Purpose { clause: Clause::Argument, columns: to, first: 0 };
+        let binder = Binder::new(self, &format, &mut parameters);
+        binder.bind_values(&[&parse_expression(text).ok()?], std::slice::from_ref(&self.row), purpose).ok()
+    }
+}
+
+/// An expression that names a relation, a domain or a composite type is not respelled.
+impl Catalog for Spelling<'_> {
+    fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+        Err(name.not_found())
+    }
+
+    fn user_type(&self, name: &Name) -> Option<Type> {
+        self.enums.by_name(name).cloned().map(Type::Enum)
+    }
+
+    fn domain(&self, _name: &Name) -> Option<(Arc<DomainType>, Field)> {
+        None
+    }
+
+    fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, Field)> {
+        None
+    }
+
+    fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+        self.catalog.user_functions(name)
+    }
+
+    fn derive(&self, _kernel: &str, _kind: Kind, _arguments: &[Expr]) -> Option<Type> {
+        None
+    }
+}
+
+/// A composite column gets a type that nothing is converted to or from, so that it is not taken for a text.
+fn field(column: &Column, enums: &Enums) -> Field {
+    let composite = || Type::record(Vec::new());
+    Field::of_arrow(&column.field(), |oid| Some(enums.by_oid(oid).cloned().map_or_else(composite, Type::Enum)))
+}

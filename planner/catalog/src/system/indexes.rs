@@ -1,0 +1,170 @@
+//! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` tell of them.
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_binder::types::{Category, Type};
+use meridian_planner_syntax::output_names::column_name;
+use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::schema::Column;
+
+use super::expressions::Spelling;
+use super::fixed::{access_method, operator_class};
+use super::types::type_row;
+use super::values::{Named, Value};
+use crate::statement_catalog::StatementCatalog;
+
+/// OIDs of the types for which operator classes stand in.
+const ANY_ARRAY: u32 = 2277;
+const ANY_ENUM: u32 = 3500;
+const ANY_RANGE: u32 = 3831;
+const INET: u32 = 869;
+const RECORD: u32 = 2249;
+const TEXT: u32 = 25;
+
+pub(super) struct Index<'a> {
+    table: &'a Table,
+    constraint: &'a Constraint,
+    shape: IndexShape,
+    spelling: Spelling<'a>,
+}
+
+impl<'a> Index<'a> {
+    /// `None` for a constraint without an index.
+    pub(super) fn new(
+        catalog: &'a StatementCatalog,
+        table: &'a Table,
+        constraint: &'a Constraint,
+        is_pretty: bool,
+    ) -> Option<Self> {
+        let shape = shape_of(table, constraint)?;
+        Some(Self { table, constraint, shape, spelling: Spelling::of_table(catalog, table, is_pretty) })
+    }
+
+    /// The column or the expression at a place, counted from 0.
+    pub(super) fn part(&self, place: usize) -> Option<String> {
+        let included = self.shape.included.iter().map(|name| quote_identifier(name));
+        self.shape.parts.iter().map(|part| self.value(part)).chain(included).nth(place)
+    }
+
+    /// `table` is the name of the table as it is to be shown.
+    pub(super) fn definition(&self, table: &str) -> String {
+        let key = self.constraint.key();
+        let shape = IndexShape { condition: None, ..self.shape.clone() };
+        let mut text = shape.text(|part| self.value(part), str::to_owned);
+        text.extend(key.is_some_and(|key| key.nulls_equal).then_some(" NULLS NOT DISTINCT"));
+        text.extend(self.condition().map(|condition| format!(" WHERE {condition}")));
+        let (unique, name) = (if key.is_some() { "UNIQUE " } else { "" }, quote_identifier(&self.constraint.name));
+        format!("CREATE {unique}INDEX {name} ON {table} USING {text}")
+    }
+
+    pub(super) fn row(&self) -> Named {
+        let (key, IndexShape { method, parts, included, .. }) = (self.constraint.key(), &self.shape);
+        // An expression has the place 0.
+        let place =
+            |name: Option<&String>| name.and_then(|name| self.table.schema.position(name)).map_or(0, |at| at + 1);
+        let places = parts.iter().map(|part| part.column.as_ref()).chain(included.iter().map(Some)).map(place);
+        let types: Vec<Type> = parts.iter().map(|of| self.spelling.type_of(&of.value).unwrap_or(Type::Text)).collect();
+        let class = |(part, of): (&IndexPart, &Type)| operator_class(method, part.class.as_deref(), class_type(of));
+        let collation = |of: &Type| type_row(of.sql_type(None).oid()).filter(|_| of.enum_oid().is_none());
+        let option = |part: &IndexPart| i64::from(part.is_descending) + 2 * i64::from(part.nulls_first);
+        let computed = parts.iter().filter(|part| part.column.is_none());
+        let computed: Vec<_> = computed.map(|part| self.spelling.value(&part.value)).collect();
+        vec![
+            ("indexrelid", self.constraint.oid.into()),
+            ("indrelid", self.table.id.0.into()),
+            ("indnatts", ((parts.len() + included.len()) as i64).into()),
+            ("indnkeyatts", (parts.len() as i64).into()),
+            ("indisunique", key.is_some().into()),
+            ("indnullsnotdistinct", key.is_some_and(|key| key.nulls_equal).into()),
+            ("indisprimary", key.is_some_and(|key| key.is_primary).into()),
+            ("indimmediate", true.into()),
+            ("indisvalid", true.into()),
+            ("indisready", true.into()),
+            ("indislive", true.into()),
+            ("indkey", Value::Numbers(places.map(|place| place as i64).collect())),
+            ("indexprs", (!computed.is_empty()).then(|| computed.join(", ")).into()),
+            ("indpred", self.condition().into()),
+            (
+                "indcollation",
+                Value::Numbers(types.iter().map(|of| collation(of).map_or(0, |row| row.collation.into())).collect()),
+            ),
+            ("indclass", Value::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),
+            ("indoption", Value::Numbers(parts.iter().map(option).collect())),
+        ]
+    }
+
+    fn condition(&self) -> Option<String> {
+        self.shape.condition.as_deref().map(|text| self.spelling.value(text))
+    }
+
+    /// An expression needs parentheses unless it is a call.
+    fn value(&self, part: &IndexPart) -> String {
+        match (&part.column, self.spelling.respelled_part(&part.value)) {
+            (Some(name), _) => quote_identifier(name),
+            (None, Some((text, true))) => text,
+            (None, Some((text, false))) => format!("({text})"),
+            (None, None) => self.spelling.value(&part.value),
+        }
+    }
+}
+
+/// The columns of an index as a relation. An expression is named after its function.
+pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: &Constraint) -> Vec<Column> {
+    // Most indexes have only columns, and need no parser.
+    let is_plain = match &constraint.kind {
+        ConstraintKind::Index(text) => text.matches('(').count() == 1,
+        _ => constraint.key().is_none_or(|key| key.parts.is_empty()),
+    };
+    let Some(index) = (!is_plain).then(|| Index::new(catalog, table, constraint, false)).flatten() else {
+        return constraint.columns.iter().filter_map(|id| table.schema.column(*id)).cloned().collect();
+    };
+    let named = |name: &String| table.schema.columns.iter().find(|column| column.name == *name).cloned();
+    let part = |part: &IndexPart| {
+        part.column.as_ref().and_then(named).or_else(|| {
+            let name = parse_expression(&part.value).ok().map(|value| column_name(&value));
+            let name = name.filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned());
+            let sql_type = index.spelling.type_of(&part.value).unwrap_or(Type::Text).sql_type(None);
+            Some(Column { name, sql_type, modifier: None, ..table.schema.columns.first()?.clone() })
+        })
+    };
+    index.shape.parts.iter().filter_map(part).chain(index.shape.included.iter().filter_map(named)).collect()
+}
+
+/// The OID of an index's access method.
+pub(super) fn method_of(constraint: &Constraint) -> u32 {
+    let ConstraintKind::Index(text) = &constraint.kind else { return access_method("btree") };
+    access_method(text.split(' ').next().unwrap_or_default())
+}
+
+fn shape_of(table: &Table, constraint: &Constraint) -> Option<IndexShape> {
+    let columns = constraint.columns.iter().filter_map(|id| table.schema.column(*id));
+    let part =
+        |name: &str| IndexPart { value: quote_identifier(name), column: Some(name.to_owned()), ..<_>::default() };
+    let parts = columns.map(|column| part(&column.name)).collect();
+    let plain = IndexShape { method: "btree".to_owned(), parts, included: Vec::new(), condition: None };
+    match &constraint.kind {
+        ConstraintKind::Index(text) => Some(IndexShape::parse(text).unwrap_or(plain)),
+        ConstraintKind::Key(key) => {
+            let computed = (!key.parts.is_empty()).then(|| format!("btree ({})", key.parts.join(", ")));
+            let shape = computed.and_then(|text| IndexShape::parse(&text)).unwrap_or(plain);
+            Some(IndexShape { condition: key.condition.clone(), ..shape })
+        }
+        _ => None,
+    }
+}
+
+/// The type whose default operator class serves this type.
+fn class_type(of: &Type) -> u32 {
+    match of.category() {
+        Category::Array => ANY_ARRAY,
+        Category::Enum => ANY_ENUM,
+        Category::Range => ANY_RANGE,
+        Category::Network => INET,
+        Category::Composite => RECORD,
+        _ if *of == Type::Varchar => TEXT,
+        _ if *of == Type::Char => meridian_proto::SqlType::Char(1).oid(),
+        _ => of.sql_type(None).oid(),
+    }
+}
