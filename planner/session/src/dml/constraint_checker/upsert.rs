@@ -14,6 +14,7 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::system::Spelling;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_syntax::statement::{ConflictTarget, ConflictUpdate, OnConflict};
@@ -246,22 +247,34 @@ fn arbiters(
             };
             Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
         }
-        ConflictTarget::Parts(parts, condition) => inferred(table, parts, condition.as_deref()).or_else(|missing| {
-            // A key is stored with its times, types and functions as its own session has read them.
-            let to = Assignment::to(Clause::Argument, &[]);
-            let fixed = |text: &String| {
-                let mut text = catalog.with_type_paths(&parse_expression(text)?.to_string());
-                qualify_calls(catalog, &mut text);
-                planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
-            };
-            let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
-            inferred(table, &parts, condition.as_ref().map(fixed).transpose()?.as_deref())
-        }),
+        ConflictTarget::Parts(parts, condition) => {
+            inferred(table, parts, condition.as_deref(), &normalized).or_else(|missing| {
+                // A key is stored with its times, types and functions as its own session has read them.
+                let to = Assignment::to(Clause::Argument, &[]);
+                let fixed = |text: &String| {
+                    let mut text = catalog.with_type_paths(&parse_expression(text)?.to_string());
+                    qualify_calls(catalog, &mut text);
+                    planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
+                };
+                let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
+                // A dump spells a key with all its casts.
+                let (condition, spelling) =
+                    (condition.as_ref().map(fixed).transpose()?, Spelling::of_table(catalog, table, false));
+                inferred(table, &parts, condition.as_deref(), &|text| normalized(&spelling.value(text)))
+            })
+        }
     }
 }
 
+type Normalizer<'a> = &'a dyn Fn(&str) -> Result<ast::Expr, SqlError>;
+
 /// The keys that have exactly these parts, and whose conditions are contained in this one.
-fn inferred(table: &Table, parts: &[String], condition: Option<&str>) -> Result<Vec<String>, SqlError> {
+fn inferred(
+    table: &Table,
+    parts: &[String],
+    condition: Option<&str>,
+    normalized: Normalizer<'_>,
+) -> Result<Vec<String>, SqlError> {
     let terms = |text: Option<&str>| text.map_or(Ok(Vec::new()), |text| normalized(text).map(conjuncts));
     let contains = |all: &[ast::Expr], some: &[ast::Expr]| some.iter().all(|one| all.contains(one));
     let (wanted, known) =
@@ -275,7 +288,7 @@ fn inferred(table: &Table, parts: &[String], condition: Option<&str>) -> Result<
     }
     let mut found = Vec::new();
     for (constraint, key) in keys_of(table) {
-        let own = parts_of(table, constraint, key)?;
+        let own = parts_of(table, constraint, key, normalized)?;
         if contains(&own, &wanted) && contains(&wanted, &own) && contains(&known, &terms(key.condition.as_deref())?) {
             found.push(constraint.name.clone());
         }
@@ -287,7 +300,12 @@ fn inferred(table: &Table, parts: &[String], condition: Option<&str>) -> Result<
     Ok(found)
 }
 
-fn parts_of(table: &Table, constraint: &Constraint, key: &Key) -> Result<Vec<ast::Expr>, SqlError> {
+fn parts_of(
+    table: &Table,
+    constraint: &Constraint,
+    key: &Key,
+    normalized: Normalizer<'_>,
+) -> Result<Vec<ast::Expr>, SqlError> {
     let columns = constraint.columns.iter().filter_map(|id| table.schema.column(*id));
     let columns = columns.map(|column| Ok(ast::Expr::Identifier(ast::Ident::new(&column.name))));
     columns.chain(key.parts.iter().map(|part| normalized(part))).collect()
