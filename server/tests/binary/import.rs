@@ -75,7 +75,7 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "");
-    check(&output, 1, &["conditions | 2 | 6 | 6", "ticks | 2 | 2 | 2", "daily | 1 | 3 | 3", "copying: 8 of 8 rows"]);
+    check(&output, 1, &["conditions | 3 | 6 | 6", "ticks | 2 | 2 | 2", "daily | 1 | 3 | 3", "copying: 8 of 8 rows"]);
     check(&output, 1, &["job 1000 (policy_retention of conditions) is scheduled", "source: policy_retention of daily"]);
     check(&output, 1, &["spread has 3 of its 4 rows; all of them are in public.spread_stored", "tops is missing"]);
     assert_eq!(target.rows("SELECT num_vals(stats_agg) FROM spread ORDER BY day").await, ["1", "3", "2"]);

@@ -71,7 +71,7 @@ async fn a_dump_is_read_back() {
         "PROCEDURE app.count_up",
         "one a minute",
         "CREATE DOMAIN app.few AS app.positive NOT NULL",
-        "CONSTRAINT small CHECK ((VALUE < 10))",
+        "CONSTRAINT small CHECK ((VALUE < (10)::numeric))",
         "moods app.mood[]",
         "corners app.spot[]",
         "labels app.label[]",

@@ -41,7 +41,9 @@ CREATE VIEW daily AS TABLE _timescaledb_internal._materialized_hypertable_3
 UNION ALL SELECT * FROM _timescaledb_internal._direct_view_3 WHERE day >= '2024-01-02Z';
 
 -- Two rows have come since: a stray one, whose day was refreshed, and a late one, whose day is stale.
-INSERT INTO _timescaledb_internal._hyper_1_1_chunk VALUES ('1970-01-01Z', 'a', 5), ('2024-01-01 03:00Z', 'a', 16);
+CREATE TABLE _timescaledb_internal._hyper_1_6_chunk () INHERITS (conditions);
+INSERT INTO _timescaledb_internal._hyper_1_6_chunk VALUES ('1970-01-01Z', 'a', 5);
+INSERT INTO _timescaledb_internal._hyper_1_1_chunk VALUES ('2024-01-01 03:00Z', 'a', 16);
 INSERT INTO _timescaledb_internal._materialized_hypertable_3 VALUES ('1970-01-01Z', 'a', 5);
 
 -- An aggregate that does not show its bucket, and one that Meridian refuses.
@@ -79,6 +81,7 @@ CREATE TABLE chunks (
     hypertable_schema name, hypertable_name name, chunk_schema name, chunk_name name, range_start timestamptz,
     range_end timestamptz, range_start_integer bigint, range_end_integer bigint, is_compressed bool);
 INSERT INTO chunks VALUES
+    ('public', 'conditions', '_timescaledb_internal', '_hyper_1_6_chunk', '1970-01-01Z', '1970-01-02Z', NULL, NULL, true),
     ('public', 'conditions', '_timescaledb_internal', '_hyper_1_1_chunk', '2024-01-01Z', '2024-01-02Z', NULL, NULL, true),
     ('public', 'conditions', 'public', '_hyper_1_2_chunk', '2024-01-02Z', '2024-01-03Z', NULL, NULL, false),
     ('public', 'ticks', '_timescaledb_internal', '_hyper_2_3_chunk', NULL, NULL, 0, 1000, false),
