@@ -1,6 +1,7 @@
 //! Clients that others wrote: psql, and what Python has. What the set-up of README.md installs must be there.
 
 mod tools;
+mod programs;
 
 use std::io::Write;
 use std::path::PathBuf;

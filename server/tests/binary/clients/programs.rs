@@ -1,0 +1,102 @@
+//! Whole programs. Each script in `programs/` drives one, and prints a transcript, which must be PostgreSQL's.
+//! They take minutes together, so only `.ci/clients` installs and runs them.
+
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::Signal;
+
+use crate::common::{Node, Port, Postgres, Sql, signal_at_end};
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients/programs");
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/programs");
+
+/// Runs a program on the database `app` in a folder of its own. Only the test runner limits its time.
+fn transcript(mut command: Command, port: u16) -> String {
+    let (folder, free) = (tempfile::tempdir().unwrap(), Port::take());
+    command.current_dir(&folder).env("HOME", folder.path()).stdin(Stdio::null());
+    command.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "meridian"), ("PGDATABASE", "app"), ("TZ", "UTC")]);
+    command.env("PGPORT", port.to_string()).env("FREE_PORT", free.number().to_string());
+    command.env("PROGRAMS", PROGRAMS).env("NODE_PATH", format!("{PROGRAMS}/node/node_modules"));
+    command.envs([("PYTHONDONTWRITEBYTECODE", "1"), ("NO_COLOR", "1"), ("DO_NOT_TRACK", "1")]);
+    signal_at_end(&mut command, Signal::SIGKILL);
+    let output = command.output().expect("a program that .ci/clients installs");
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && !stdout.contains("FAILED"), "{stdout}\n{stderr}");
+    stdout.into_owned()
+}
+
+fn script(name: &str) -> Command {
+    let mut command = Command::new(match name.rsplit('.').next() {
+        Some("py") => format!("{PROGRAMS}/python/bin/python"),
+        Some("js") => "node".to_owned(),
+        Some("rb") => "ruby".to_owned(),
+        _ => "php".to_owned(),
+    });
+    command.arg(format!("{SCRIPTS}/{name}"));
+    command
+}
+
+async fn compare(name: &str) {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    postgres.connect().await.run("CREATE DATABASE app").await;
+    node.connect().await.run("CREATE DATABASE app").await;
+    let [theirs, ours] = [postgres.port(), node.sql_port()].map(|port| transcript(script(name), port));
+    let difference = ours.lines().zip(theirs.lines()).find(|(ours, theirs)| ours != theirs);
+    assert!(ours == theirs, "first difference: {difference:#?}\n{ours}\nPostgreSQL:\n{theirs}");
+    node.assert_no_panic();
+}
+
+macro_rules! programs {
+    ($($test:ident: $script:literal,)*) => {$(
+        #[tokio::test]
+        #[ignore = "slow; .ci/clients runs it"]
+        async fn $test() {
+            compare($script).await;
+        }
+    )*};
+}
+
+programs! {
+    alembic_migrates_and_then_finds_no_change: "alembic_test.py",
+    django_migrates_inspects_and_runs_its_tests: "django_test.py",
+    doctrine_migrates_and_then_finds_no_change: "doctrine_test.php",
+    drizzle_migrates_pushes_and_pulls: "drizzle_test.js",
+    gitea_installs_itself_and_tracks_issues: "gitea_test.py",
+    ibis_analyses_tables: "ibis_test.py",
+    knex_migrates_and_builds_queries: "knex_test.js",
+    mikro_orm_migrates_and_generates_entities: "mikro_orm_test.js",
+    peewee_migrates_and_generates_models: "peewee_test.py",
+    pgcli_describes_and_completes: "pgcli_test.py",
+    postgres_exporter_scrapes_without_errors: "exporter_test.py",
+    rails_migrates_dumps_and_loads_its_schema: "rails_test.rb",
+    sequel_migrates_and_dumps_its_schema: "sequel_test.rb",
+    sequelize_syncs_and_then_finds_no_change: "sequelize_test.js",
+    the_tools_of_postgresql_18_describe_and_dump: "postgresql_18_test.py",
+}
+
+/// Its 130,000 INSERTs in `data.sql.gz` take too long so far.
+#[tokio::test]
+#[ignore = "slow; .ci/clients runs it"]
+async fn zabbix_gets_its_schema_its_images_and_its_hypertables() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    postgres.connect().await.run("CREATE DATABASE app").await;
+    node.connect().await.run("CREATE DATABASE app").await;
+    let load = |files: &str, port| {
+        let mut shell = Command::new("bash");
+        let folder = format!("{PROGRAMS}/zabbix/usr/share/zabbix-server-pgsql");
+        let line = format!("cd \"$0\" && zcat {files} | psql -Xq -vON_ERROR_STOP=1");
+        shell.args(["-o", "pipefail", "-c", &line, &folder]);
+        transcript(shell, port)
+    };
+    load("schema.sql.gz images.sql.gz", postgres.port());
+    load("schema.sql.gz images.sql.gz timescaledb.sql.gz", node.sql_port());
+    let (ours, theirs) = (Sql::connect_to(node.sql_port(), "app").await, Sql::connect_to(postgres.port(), "app").await);
+    assert_eq!(ours.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "7");
+    for query in [
+        "SELECT count(*), md5(string_agg(image, '' ORDER BY imageid)) FROM images",
+        "SELECT count(*), count(column_default) FROM information_schema.columns WHERE table_schema = 'public'",
+    ] {
+        assert_eq!(ours.one(query).await, theirs.one(query).await, "{query}");
+    }
+    node.assert_no_panic();
+}
