@@ -191,7 +191,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
-    ("planner/syntax/src/statements", &["alter_table", "columns", "constraints"]),
+    ("planner/syntax/src/statements", &["alter_table", "columns"]),
     ("planner/syntax/src/statements", &["returning", "update_delete"]),
     ("proto/src", &["catalog", "command", "job", "workspace"]),
     ("server/src", &["cli", "demo", "import"]),

@@ -41,6 +41,11 @@ pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     Ok(expr)
 }
 
+/// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
+pub(crate) fn bare_text(expr: &ast::Expr) -> String {
+    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
+}
+
 pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
     let dialect = Postgres::for_tokens(tokens.len());
     let mut parser = Parser::new(&dialect)

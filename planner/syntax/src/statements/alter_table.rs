@@ -10,15 +10,16 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 
-use super::columns::{bare_text, new_column, stored_type, user_type};
+use super::columns::{new_column, stored_type, user_type};
 use super::constraints;
-use super::constraints::{ConstraintSpec, SpecKind, plain_column};
-use super::indexes::IndexShape;
+use super::constraints::{ConstraintSpec, SpecKind};
+use super::indexes::{IndexShape, plain_column};
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::keyword;
 use crate::tokens::Cursor;
+use crate::trees::bare_text;
 use crate::types::modifier;
 
 #[derive(Clone, Debug)]

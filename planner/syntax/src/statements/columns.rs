@@ -15,6 +15,7 @@ use super::sequences::{of_type, serial_type, with_options};
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
+use crate::trees::bare_text;
 use crate::types::{modifier, sql_type};
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
@@ -164,11 +165,6 @@ fn check_default(expr: &Expr) -> Result<(), SqlError> {
         }
         _ => Ok(()),
     }
-}
-
-/// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
-pub(crate) fn bare_text(expr: &ast::Expr) -> String {
-    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
 }
 
 /// The name of a type that is not built in, also of the elements of an array. Only the catalog knows whether it

@@ -10,12 +10,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Key, ReferenceAction, Timing};
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 
-use super::columns::bare_text;
+use super::indexes::{IndexShape, plain_column};
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
 use crate::tokens::{Cursor, offset_of, slice, tokenize};
-use crate::trees::parse_expression;
+use crate::trees::{bare_text, parse_expression};
 use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
 
@@ -62,6 +62,14 @@ pub fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {
         ControlFlow::Continue(())
     });
     names
+}
+
+impl IndexShape {
+    pub fn names_column(&self, column: &str) -> bool {
+        let mut texts = self.parts.iter().map(|part| &part.value).chain(&self.condition);
+        self.included.iter().any(|name| name == column)
+            || texts.any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
+    }
 }
 
 /// Whether the expressions or the condition of a key name a column.
@@ -216,13 +224,6 @@ fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> 
         plain_column(column).ok_or_else(refused)
     };
     columns.iter().map(column).collect()
-}
-
-pub(crate) fn plain_column(column: &ast::IndexColumn) -> Option<String> {
-    match &column.column.expr {
-        ast::Expr::Identifier(name) => Some(identifier(name)),
-        _ => None,
-    }
 }
 
 fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> {

@@ -3,11 +3,9 @@
 use datafusion::sql::sqlparser::ast;
 use meridian_hyperfunctions::quote_identifier;
 
-use super::columns::bare_text;
-use super::constraints::{columns_in, plain_column};
 use crate::name::identifier;
 use crate::tokens::tokenize;
-use crate::trees::{parse_expression, parse_sql};
+use crate::trees::{bare_text, parse_sql};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexShape {
@@ -87,10 +85,11 @@ impl IndexShape {
         };
         self.text(value, |condition| format!("({condition})"))
     }
+}
 
-    pub fn names_column(&self, column: &str) -> bool {
-        let mut texts = self.parts.iter().map(|part| &part.value).chain(&self.condition);
-        self.included.iter().any(|name| name == column)
-            || texts.any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
+pub(crate) fn plain_column(column: &ast::IndexColumn) -> Option<String> {
+    match &column.column.expr {
+        ast::Expr::Identifier(name) => Some(identifier(name)),
+        _ => None,
     }
 }
