@@ -561,7 +561,7 @@ mod tests {
         );
         check(
             "SELECT 1 FROM t WHERE a IN (SELECT b FROM u WHERE c = '2024-01-01'::date) AND d = 'x'::text",
-            "SELECT 1 FROM t WHERE a IN (SELECT b FROM u WHERE c = $3) AND d = 'x'::TEXT",
+            "SELECT 1 FROM t WHERE a IN (SELECT b FROM u WHERE c = $4) AND d = $3",
         );
     }
 

@@ -232,9 +232,13 @@ impl<'a> Planning<'a> {
     }
 }
 
-/// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY.
+/// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY. With an ORDER BY,
+/// sets in the select list would be computed after DISTINCT ON, so such a query stays as it is.
 fn with_order_of_keys(query: &Query) -> Option<Query> {
-    let Some(Distinct::On(keys)) = query.distinct.as_ref().filter(|_| query.order.is_empty()) else { return None };
+    let Some(Distinct::On(keys)) = query.distinct.as_ref().filter(|_| query.order.is_empty() && query.sets.is_empty())
+    else {
+        return None;
+    };
     let order = keys.iter().map(|key| Order { by: *key, is_descending: false, nulls_first: false }).collect();
     Some(Query { order, ..query.clone() })
 }

@@ -89,7 +89,7 @@ pub(super) fn definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) 
 pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usize, is_pretty: bool) -> Option<String> {
     found(catalog, oid, |held| match column {
         0 => held.index_definition(is_pretty),
-        number => held.index(is_pretty)?.part(number - 1),
+        number => Some(held.index(is_pretty)?.part(number - 1).unwrap_or_default()),
     })
 }
 

@@ -54,7 +54,7 @@ impl Session {
         })
     }
 
-    /// Locks the keys of points that later COPYs of the open transaction will write. `keys` are the columns of this COPY.
+    /// Locks the keys of points that later COPYs of the transaction will write. `keys` are this COPY's columns.
     pub fn lock_points(&mut self, keys: Vec<ArrayRef>) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let copy = self.copy.take().ok_or_else(no_copy)?;
