@@ -117,6 +117,15 @@ mod tests {
     const ID: TransactionId = TransactionId { producer: ProducerId(1), sequence: Sequence(1) };
 
     #[tokio::test]
+    async fn a_piece_that_nobody_asks_for_is_due_after_its_time() {
+        let (late, started) = (LatePieces::default(), tokio::time::Instant::now());
+        let sending = late.add(ID, ChunkId(1), wire::WriteRequest::default());
+        tokio::time::timeout(Duration::from_secs(60), sending.due()).await.unwrap().unwrap();
+        assert!(started.elapsed() >= LINGER);
+        assert!(late.withdraw(ID, ChunkId(1)).is_none());
+    }
+
+    #[tokio::test]
     async fn a_read_waits_for_the_piece_of_its_chunk_and_fails_with_it() {
         let late = LatePieces::default();
         let [kept, lost] = [1, 2].map(|chunk| late.add(ID, ChunkId(chunk), wire::WriteRequest::default()));

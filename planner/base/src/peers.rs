@@ -74,7 +74,7 @@ impl Peers {
         Ok(try_join_all(self.live().into_iter().map(ask)).await?.concat())
     }
 
-    /// What the nodes have counted; data nodes only if `request` asks for them. Nodes that do not answer are left
+    /// The usage of each node; of data nodes only if `request` asks for them. Nodes that do not answer are left
     /// out, since statistics are needed most while something is wrong.
     pub async fn usage(&self, request: wire::UsageRequest) -> Vec<(Arc<Node>, wire::UsageResponse)> {
         let (view, mut nodes) = (self.cluster.catalog.current(), self.live());

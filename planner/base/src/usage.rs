@@ -1,4 +1,4 @@
-//! What the sessions of an access node have done since its start: statements, transactions and changed rows, and the
+//! The usage of an access node's sessions since its start: statements, transactions and changed rows, and the
 //! load of the last hour. Each thread counts in a stripe, so a statement takes one lock that is hardly ever contended.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -168,7 +168,7 @@ impl Stripe {
 pub struct Execution<'a> {
     pub id: u64,
     pub sql: &'a str,
-    /// More than 1 for a driver's batch, and 0 for further rows of a portal.
+    /// Number of calls: more than 1 for a driver's batch, and 0 for further rows of a portal.
     pub calls: u64,
     /// The parameters as SQL. They are asked for only if the execution is the slowest so far.
     pub literals: &'a dyn Fn() -> Vec<String>,

@@ -1,4 +1,4 @@
-//! What all nodes have counted, as the role of a statement may see it.
+//! The usage of all nodes, as far as the role of a statement may see it.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
 //! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `columnar` data.
-//! That port also serves the `console`.
+//! The `console` shares the port of gRPC and HTTP.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 

@@ -1,4 +1,4 @@
-//! What the system knows of this process and of its disk.
+//! The operating system's figures of this process and its disk.
 
 use std::path::PathBuf;
 

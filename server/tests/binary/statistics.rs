@@ -1,4 +1,4 @@
-//! What the cluster counts: statements, transactions and rows, and the log of statements.
+//! The cluster's counters of statements, transactions and rows, and the log of statements.
 
 use crate::common::{Cluster, Node, Sql};
 

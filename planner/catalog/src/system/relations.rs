@@ -69,7 +69,7 @@ pub(super) struct RelationRow {
     /// Of a table: whether it has indexes, and how many CHECK constraints.
     pub has_indexes: bool,
     pub checks: usize,
-    /// Of an index: the OID of its access method.
+    /// OID of the access method, if the relation is an index.
     pub index_method: u32,
     /// The WITH options of a hypertable.
     pub options: Option<Vec<String>>,
