@@ -149,7 +149,7 @@ fn measure_reads(
             for bounds in &looks {
                 for row_group in reader.prune(schema, bounds) {
                     let (reader, cache) = (&reader, &leaf_cache);
-                    let scan = RowGroupScan { reader, row_group, schema, bounds, view: None, hidden: None, cache };
+                    let scan = RowGroupScan { reader, row_group, schema, bounds, seen_upto: None, hidden: None, cache };
                     found += black_box(block_on(scan.rows(&columns, &[])).expect("read")).rows;
                 }
             }

@@ -20,7 +20,8 @@ use crate::stored::{self, OrderV2, SchemaV1, SortKeyV1};
 pub use self::state::StateV3;
 pub use self::versions::{Versions, validate_rewrite};
 
-pub const MANIFEST_FORMAT_VERSION: u32 = 3;
+/// Version 4 has the layout of version 3. Its runs may hold several commands, which a reader of version 3 would misread.
+pub const MANIFEST_FORMAT_VERSION: u32 = 4;
 /// The oldest version that a release wrote.
 const MANIFEST_FORMAT_OLDEST: u32 = 2;
 const MAGIC: &[u8; 8] = b"MERIDMAN";
@@ -69,6 +70,7 @@ pub struct SegmentV2 {
     pub segment: u64,
     pub rows: u64,
     pub file_bytes: u64,
+    /// Range of the commit timestamps. A run has the range of its commands that were not rolled back, if it has several.
     pub commits: Option<(u64, u64)>,
     /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
     pub time: Option<(i64, i64)>,
@@ -325,13 +327,9 @@ mod tests {
         assert_eq!(read, released());
     }
 
-    /// `MERIDIAN_WRITE_FIXTURES=1` rewrites the file, which is only right before the version's release.
     #[test]
     fn a_manifest_of_version_3_is_read() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v3");
-        if std::env::var_os("MERIDIAN_WRITE_FIXTURES").is_some() {
-            std::fs::write(&path, encode(owner(), &manifest())).unwrap();
-        }
         assert_eq!(decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap(), manifest());
     }
 }

@@ -27,7 +27,6 @@ use crate::index::{Sought, hashes_of};
 use crate::pace::breathe_reading;
 use crate::scan::{Bound, Ends, Series, Value};
 use crate::segment::{RowGroupRows, SegmentReader};
-use crate::visibility::View;
 
 /// Rows that a predicate tests without a pause.
 const TESTED_ROWS_MAX: usize = 4096;
@@ -38,8 +37,8 @@ pub struct RowGroupScan<'a, F: DiskFile> {
     pub row_group: usize,
     pub schema: &'a TableSchema,
     pub bounds: &'a [Bound],
-    /// `None` for a staged run: only a reader that sees all its rows reads it.
-    pub view: Option<&'a View>,
+    /// The greatest commit timestamp that the reader sees, or in a run the last command. `None`: it sees all rows.
+    pub seen_upto: Option<Ts>,
     /// Deleted rows, sorted.
     pub hidden: Option<Rc<[u32]>>,
     pub cache: &'a LeafCache<F>,
@@ -108,7 +107,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     fn is_all_committed(&self, commits: Option<(Ts, Ts)>) -> bool {
-        self.view.is_none_or(|view| commits.is_none_or(|(_, max)| view.sees(max)))
+        self.seen_upto.is_none_or(|upto| commits.is_none_or(|(_, max)| max <= upto))
     }
 
     /// Bounds that the zone maps leave open.
@@ -647,11 +646,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             left.keep(&is_left)?;
         }
         let commits = self.reader.row_group(self.row_group).commits;
-        let Some(view) = self.view.filter(|_| !self.is_all_committed(commits)) else { return Ok(()) };
+        let Some(upto) = self.seen_upto.filter(|_| !self.is_all_committed(commits)) else { return Ok(()) };
         let read = self.reader.read_ranges(self.row_group, &[], left.rows.as_slice(), &breathe_reading).await?;
         left.columns.bytes_read += read.bytes_read;
         let Some(commits) = read.commits else { return Ok(()) };
-        left.keep(&BooleanBuffer::collect_bool(left.rows.count(), |row| view.sees(commits.get(row))))
+        left.keep(&BooleanBuffer::collect_bool(left.rows.count(), |row| commits.get(row) <= upto))
     }
 
     /// The columns of the visible rows that remain. Columns of the directory `runs` are made from it.

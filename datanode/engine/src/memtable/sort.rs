@@ -26,7 +26,7 @@ pub const SORTED_BATCH_ROWS: usize = 8192;
 pub struct Unsorted {
     pub schema: SchemaRef,
     pub batches: Vec<RecordBatch>,
-    /// One per batch; empty for a staged run.
+    /// One per batch. A staged run has its commands here, or nothing if it has only one.
     pub commits: Vec<Commits>,
 }
 
@@ -67,7 +67,7 @@ impl Sorted {
         self.order.len()
     }
 
-    /// The next batch of rows, with their commit timestamps unless they are staged.
+    /// The next batch of rows, each with its value of [`Unsorted::commits`].
     pub async fn next(&mut self) -> Option<Result<(RecordBatch, Option<Vec<u64>>), ArrowError>> {
         let end = self.order.len().min(self.at + SORTED_BATCH_ROWS);
         if self.at == end {

@@ -117,5 +117,7 @@ impl<D: Disk> ChunkState<D> {
             self.files.garbage.push(run);
             self.timers.note_decided();
         }
+        let left = self.segments.iter().filter(|segment| segment.run.is_some_and(|(of, _)| of == transaction));
+        left.for_each(|run| run.undo(from));
     }
 }

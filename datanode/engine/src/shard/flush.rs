@@ -4,7 +4,6 @@
 
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +11,7 @@ use std::time::{Duration, Instant};
 use arrow::array::RecordBatch;
 use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, CommandId, SegmentId, TableId, TransactionId};
+use meridian_proto::{ChunkId, CommandId, SegmentId, TableId, TransactionId, Ts};
 use tracing::debug;
 
 use super::Inner;
@@ -23,8 +22,8 @@ use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestV3, RunV1, SegmentV2, Versions};
-use crate::memtable::Contents;
 use crate::memtable::sort::{Unsorted, sorted, sorted_by};
+use crate::memtable::{Commits, Contents};
 use crate::order::RowOrder;
 use crate::pace::{Signal, breathe, executor, wait_at_most};
 use crate::replica::planted::erases_commits;
@@ -468,7 +467,7 @@ impl<D: Disk> ChunkState<D> {
     }
 }
 
-/// One part for the committed rows, one for each command of each stage.
+/// One part for the committed rows, and one for each stage.
 fn parts<F: crate::disk::DiskFile>(capture: &Capture<F>) -> Vec<Part> {
     let schema = capture.schema.arrow();
     let unsorted = |batches: Vec<RecordBatch>, commits| Unsorted { schema: schema.clone(), batches, commits };
@@ -480,13 +479,14 @@ fn parts<F: crate::disk::DiskFile>(capture: &Capture<F>) -> Vec<Part> {
         parts.push(Part { rows: unsorted(batches, commits), run: None });
     }
     for (transaction, stage) in &capture.contents.stages {
-        let mut by_command: BTreeMap<CommandId, Vec<RecordBatch>> = BTreeMap::new();
-        for staged in stage.iter().filter(|staged| staged.batch.num_rows() > 0) {
-            by_command.entry(staged.command).or_default().push(staged.batch.clone());
+        let filled = || stage.iter().filter(|staged| staged.batch.num_rows() > 0);
+        let Some(first) = filled().map(|staged| staged.command).min() else { continue };
+        let mut commands = Vec::new();
+        if filled().any(|staged| staged.command != first) {
+            commands.extend(filled().map(|staged| Commits::All(Ts(staged.command.0.into()))));
         }
-        for (command, batches) in by_command {
-            parts.push(Part { rows: unsorted(batches, Vec::new()), run: Some((*transaction, command)) });
-        }
+        let batches = filled().map(|staged| staged.batch.clone()).collect();
+        parts.push(Part { rows: unsorted(batches, commands), run: Some((*transaction, first)) });
     }
     parts
 }

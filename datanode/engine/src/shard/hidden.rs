@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::BooleanArray;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ColumnId, Lsn};
+use meridian_proto::{ColumnId, CommandId, Lsn};
 
 use super::hits::Hit;
 use super::live_segment::LiveSegment;
@@ -102,7 +102,10 @@ impl<F: DiskFile> LiveSegment<F> {
 
     fn origin(&self, rows: &RowGroupRows, row: usize) -> Origin {
         match (self.run, &rows.commits) {
-            (Some((transaction, command)), _) => Origin::Stage(transaction, command, self.commit.get()),
+            (Some((transaction, first)), commands) => {
+                let command = commands.as_ref().map_or(first, |commands| CommandId(commands.get(row).0 as u32));
+                Origin::Stage(transaction, command, self.commit.get())
+            }
             (None, Some(commits)) => Origin::Committed(commits.get(row)),
             (None, None) => Origin::Committed(0.into()),
         }

@@ -18,7 +18,11 @@ use crate::visibility::{Outcome, View};
 /// A segment in the list.
 pub struct LiveSegment<F: DiskFile> {
     pub stored: SegmentV2,
+    /// Transaction and first command of a run. With several commands, each row has its own in place of a commit
+    /// timestamp.
     pub run: Option<(TransactionId, CommandId)>,
+    /// The last command of such a run that was not rolled back.
+    last_command: Cell<Option<u64>>,
     /// Commit timestamp of a run, once it is decided.
     pub commit: Cell<Option<Ts>>,
     /// Whether the manifest knows all rows to be committed (R8). A rewrite takes no other segment.
@@ -68,6 +72,7 @@ impl<F: DiskFile> LiveSegment<F> {
         Self {
             is_settled: Cell::new(run.is_none() || commit.is_some()),
             is_compressed: Cell::new(stored.is_compressed),
+            last_command: Cell::new(run.and(stored.commits).map(|(_, last)| last)),
             stored,
             run,
             commit: Cell::new(commit),
@@ -88,7 +93,27 @@ impl<F: DiskFile> LiveSegment<F> {
     /// The segment's entry in a manifest.
     pub fn store(&self) -> SegmentV2 {
         let run = self.stored.run.as_ref().map(|run| RunV1 { commit: self.commit.get().map(|c| c.0), ..run.clone() });
-        SegmentV2 { run, is_compressed: self.is_compressed.get(), ..self.stored.clone() }
+        let commits = self.stored.commits.map(|(min, max)| (min, self.last_command.get().unwrap_or(max)));
+        SegmentV2 { run, commits, is_compressed: self.is_compressed.get(), ..self.stored.clone() }
+    }
+
+    /// Takes back a run's rows from this command on, which is not its first.
+    pub fn undo(&self, from: CommandId) {
+        self.last_command.set(self.last_command.get().map(|last| last.min(u64::from(from.0) - 1)));
+    }
+
+    /// The last command whose rows count; `None` unless this is a run of several commands.
+    pub fn last_command(&self) -> Option<Ts> {
+        self.last_command.get().map(Ts)
+    }
+
+    /// The greatest commit timestamp, or command of a run, of the rows that a reader sees. `None`: it sees all.
+    /// The caller has asked [`Self::may_be_seen`].
+    pub fn seen_upto(&self, view: &View) -> Option<Ts> {
+        let Some((transaction, _)) = self.run else { return Some(view.snapshot) };
+        let own = view.own.filter(|(own, _)| *own == transaction);
+        let before_own = own.map_or(Ts(u64::MAX), |(_, command)| Ts(command.0.saturating_sub(1).into()));
+        self.last_command().map(|last| last.min(before_own))
     }
 
     /// Whether a reader may see any of the rows, judged without opening the file.

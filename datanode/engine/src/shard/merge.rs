@@ -87,6 +87,25 @@ impl MergeTarget {
     }
 }
 
+/// Adds to `gone` the rows with a later commit timestamp, or in a run those of a later command.
+pub async fn add_rows_after<F: DiskFile>(
+    reader: &SegmentReader<F>,
+    last: Ts,
+    gone: &mut BTreeMap<usize, Vec<u32>>,
+) -> Result<(), EngineError> {
+    for (number, group) in reader.row_groups().enumerate() {
+        if group.commits.is_some_and(|(_, max)| max > last)
+            && let Some(commits) = reader.read(number, &[], &breathe).await?.commits
+        {
+            let rows = gone.entry(number).or_default();
+            rows.extend((0..group.rows).filter(|row| commits.get(*row) > last).map(|row| row as u32));
+            rows.sort_unstable();
+            rows.dedup();
+        }
+    }
+    Ok(())
+}
+
 /// A source and its next row.
 pub struct Cursor<F: DiskFile> {
     source: Source<F>,

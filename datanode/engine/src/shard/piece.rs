@@ -35,8 +35,8 @@ impl<D: Disk> Piece<D> {
         let by_key = by_key(reader, segment, schema, bounds, any_of);
         let mut row_groups = by_key.unwrap_or_else(|| (0..reader.row_groups().len()).collect());
         row_groups.retain(|at| reader.may_be_within(*at, schema, bounds) && reader.may_hold(*at, schema, any_of));
-        if segment.run.is_none() {
-            row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| view.sees(min)));
+        if let Some(upto) = segment.seen_upto(view) {
+            row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| min <= upto));
         }
         let piece = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
         row_groups.into_iter().map(piece).collect()
@@ -65,7 +65,7 @@ impl<D: Disk> Piece<D> {
         &'a self,
         schema: &'a TableSchema,
         bounds: &'a [Bound],
-        view: &'a View,
+        view: &View,
         cache: &'a LeafCache<D::File>,
     ) -> RowGroupScan<'a, D::File> {
         RowGroupScan {
@@ -73,7 +73,7 @@ impl<D: Disk> Piece<D> {
             row_group: self.row_group,
             schema,
             bounds,
-            view: self.segment.run.is_none().then_some(view),
+            seen_upto: self.segment.seen_upto(view),
             hidden: self.segment.hits.hidden(self.row_group, view),
             cache,
         }

@@ -11,6 +11,7 @@ use meridian_proto::{Lsn, Refusal, SegmentId, Ts};
 
 use super::chunk::{Chunk, ChunkState};
 use super::live_segment::LiveSegment;
+use super::merge::add_rows_after;
 use super::options::ChunkSpec;
 use super::rewrite::{Rewrite, RowEdit};
 use super::{Inner, Shard};
@@ -182,23 +183,16 @@ impl<D: Disk> Inner<D> {
         cut: Ts,
     ) -> Result<BTreeMap<usize, Vec<u32>>, EngineError> {
         let deletions = chunk.state.borrow().chunk_deletions();
-        if deletions.list.is_empty() && segment.stored.commits.is_none_or(|(_, max)| max <= cut.0) {
+        let is_later = segment.run.is_none() && segment.stored.commits.is_some_and(|(_, max)| max > cut.0);
+        if deletions.list.is_empty() && !is_later {
             return Ok(BTreeMap::new());
         }
         let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
         segment.find_hits(&reader, &deletions).await?;
         let all: Vec<_> = deletions.list.all().into_iter().map(|(_, deletion)| deletion).collect();
         let mut unseen = segment.hits.of(&all);
-        for (number, group) in reader.row_groups().enumerate() {
-            if group.commits.is_some_and(|(_, max)| max > cut)
-                && !is_planted(Bug::LaterRowsRestored)
-                && let Some(commits) = reader.read(number, &[], &breathe).await?.commits
-            {
-                let rows = unseen.entry(number).or_default();
-                rows.extend((0..group.rows).filter(|row| commits.get(*row) > cut).map(|row| row as u32));
-                rows.sort_unstable();
-                rows.dedup();
-            }
+        if is_later && !is_planted(Bug::LaterRowsRestored) {
+            add_rows_after(&reader, cut, &mut unseen).await?;
         }
         Ok(unseen)
     }

@@ -22,7 +22,7 @@ use super::Inner;
 use super::chunk::{Chunk, ChunkState};
 use super::flush::stored;
 use super::live_segment::LiveSegment;
-use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Restamped, Source, gathered};
+use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Restamped, Source, add_rows_after, gathered};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
@@ -255,7 +255,7 @@ impl<'a, D: Disk> Work<'a, D> {
         for input in &rewrite.inputs {
             let inner = self.inner;
             let reader = input.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
-            let gone = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
+            let mut gone = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
                 rows.clone()
             } else if input.run.is_some() || !rewrite.purged().is_empty() {
                 let deletions = self.chunk.state.borrow().chunk_deletions();
@@ -264,6 +264,9 @@ impl<'a, D: Disk> Work<'a, D> {
             } else {
                 BTreeMap::new()
             };
+            if let Some(last) = input.last_command() {
+                add_rows_after(&reader, last, &mut gone).await?;
+            }
             let commit = input.commit.get().filter(|_| input.run.is_some());
             self.left_out.set(self.left_out.get() + gone.values().map(|rows| rows.len() as u64).sum::<u64>());
             let restamped = if let RowEdit::Restamp(rows) = &rewrite.edit { Rc::clone(rows) } else { Rc::default() };

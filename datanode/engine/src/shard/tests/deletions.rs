@@ -61,6 +61,40 @@ fn a_transaction_goes_back_to_before_a_command() {
 }
 
 #[test]
+fn the_commands_of_a_transaction_share_a_run_and_stay_apart() {
+    run(async {
+        let (disk, shard) = open_simulated(9).await;
+        let one = |piece: u32, command, rows| Write { command: CommandId(command), ..stage(1, piece, CHUNK, rows) };
+        for command in 0..100 {
+            shard.write(one(command, command, i64::from(command)..i64::from(command) + 1)).await.unwrap();
+        }
+        // Command 100 deletes 0 to 9, and writes 5 anew.
+        let deleted = delete(1, 1, (0, 9_000)).deleted;
+        shard.write(Write { deleted, ..one(100, 100, 5..6) }).await.unwrap();
+        shard.write(one(101, 101, 200..210)).await.unwrap();
+        shard.flush().await.unwrap();
+        assert_eq!(shard.status().segments, 1);
+        let seen = async |before| {
+            let own = Scan { own: Some((id(1), CommandId(before))), ..scan_at(1) };
+            scanned(&shard, own).await.unwrap().0.len()
+        };
+        assert_eq!([seen(0).await, seen(40).await, seen(101).await, seen(102).await], [0, 40, 91, 101]);
+        shard.undo(undo(1, 101, 102)).await.unwrap();
+        assert_eq!(seen(102).await, 91);
+        shard.decide(decide(1, true, 102)).await.unwrap();
+        let expected: Vec<i64> = [5].into_iter().chain(10..100).collect();
+        assert_eq!(values_at(&shard, 1000).await, expected);
+        shard.flush().await.unwrap();
+        drop(shard);
+        let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
+        assert_eq!(values_at(&shard, 1000).await, expected, "after a crash");
+        shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
+        assert_eq!(values_at(&shard, 1000).await, expected, "after a rewrite");
+        assert_eq!(shard.chunk_sizes(CHUNK).unwrap().rows, 91);
+    });
+}
+
+#[test]
 fn bitmaps_and_invalidations_survive_a_restart() {
     run(async {
         let (disk, shard) = open_simulated(7).await;
