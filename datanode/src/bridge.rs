@@ -417,7 +417,11 @@ async fn live<S, R, O, Fut>(
     while let Ok(Message::Run { lane, job }) = messages.recv_async().await {
         let queue = match lane {
             Lane::Write | Lane::Replication | Lane::Control => queues.write,
-            Lane::Scan => queues.scan,
+            Lane::Scan => {
+                // A look-up would otherwise rest for the slice of whoever worked before the shard was idle.
+                pace::begin();
+                queues.scan
+            }
         };
         let task = glommio::spawn_local_into(job(owned.clone()), queue);
         task.expect("queues live as long as the shard").detach();
@@ -502,6 +506,19 @@ mod tests {
         stop(&handle).await;
         let refused = handle.call(Lane::Write, |_| async { Ok(()) }).await;
         assert!(matches!(refused, Err(Refusal::Unavailable(_))), "{refused:?}");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_short_scan_on_an_idle_shard_does_not_pause() {
+        let (handle, mut went_through) = (counter().await, false);
+        // The kernel may take the core away for a whole slice, but not every time.
+        for _ in 0..50 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            let scan = |_| async { Ok(futures::FutureExt::now_or_never(pace::breathe_reading()).is_some()) };
+            went_through |= handle.call(Lane::Scan, scan).await.unwrap();
+        }
+        assert!(went_through);
+        stop(&handle).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

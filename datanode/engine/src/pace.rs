@@ -64,7 +64,7 @@ pub fn is_awaited() -> bool {
     WRITES.get() > 0
 }
 
-/// Declares this thread a shard's: from now on [`breathe`] yields. To be called within its executor.
+/// Begins a slice. From the first one on, [`breathe`] yields on this thread. To be called within its executor.
 pub fn begin() {
     SLICE_START.set(Some(Instant::now()));
 }
