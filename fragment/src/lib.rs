@@ -64,6 +64,7 @@ pub use largest::{Endable, end_largest};
 pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, leaves_of, task_context};
 pub use memory_pool::OperatorPool;
 pub use metadata::MetadataAggregateExec;
+pub use once::plan_of;
 pub use paced::{finishes_slots, paced};
 pub use series_join::{Edge, Narrow, Partners, SeriesCondition, SeriesJoinExec};
 pub use series_join::{is_series_key, is_series_time, with_condition};

@@ -31,6 +31,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use crate::many_groups::with_many_groups;
 use crate::operators::facts_of;
 
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
@@ -74,11 +75,11 @@ pub fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
     facts_of(plan).is_heavy || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
 }
 
-/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, and its
-/// windows count their memory.
+/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, its windows count their
+/// memory, and its aggregates can take very many groups.
 pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
     if !is_heavy(plan.as_ref()) {
-        return Ok(plan);
+        return with_many_groups(plan);
     }
     let rewritten = plan.transform_up(|node| {
         if !facts_of(node.as_ref()).is_heavy {
@@ -87,7 +88,7 @@ pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Re
         let node = counted(with_stop(node, cancel)?);
         Ok(Transformed::yes(Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>))
     });
-    rewritten.map(|rewritten| rewritten.data)
+    with_many_groups(rewritten?.data)
 }
 
 fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {

@@ -19,6 +19,7 @@ pub mod aggregates;
 pub mod rules;
 pub mod look_up;
 pub mod rounds;
+mod many_groups;
 pub mod heavy;
 mod timing;
 pub mod joins;

@@ -105,6 +105,19 @@ async fn a_join_that_does_not_fit_spills() {
 }
 
 #[tokio::test]
+async fn very_many_groups_are_the_same_in_memory_and_from_files() {
+    for (memory, spills) in [("sql.memory=1GiB", false), ("sql.memory=32MiB", true)] {
+        let node = Node::start_with(&["--set", memory]);
+        let sql = node.connect().await;
+        let rows = "SELECT nullif(n % 1000000, 7) AS k, n % 2 = 0 AS b, n FROM generate_series(1, 3000000) n";
+        let groups = format!("SELECT k, count(*) AS c, max(n) - min(n) AS d FROM ({rows}) r GROUP BY k, b");
+        let query = format!("SELECT count(*), count(k), min(c), max(c), min(d), max(d) FROM ({groups}) g");
+        assert_eq!(sql.one(&query).await, "1000000|999999|3|3|2000000|2000000");
+        assert_eq!(plan(&sql, &query).await.contains("Bytes Spilled"), spills);
+    }
+}
+
+#[tokio::test]
 async fn a_join_of_slots_that_fits_no_shard_spills_at_the_gateway() {
     let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB", "--set", "sql.memory=32MiB"]);
     let sql = cluster.connect().await;
