@@ -52,6 +52,16 @@ impl Planning<'_> {
         replace_literals(text, &time_constants(&query))
     }
 
+    /// Like [`Self::query_with_fixed_times`], for the condition of a trigger, which names the rows OLD and NEW.
+    pub fn condition_with_fixed_times(&self, text: &str, table: &Table) -> Result<String, SqlError> {
+        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
+        let row =
+            |name: &str| Given { name: name.to_owned(), columns: self.fields_of(Assignment::to(Clause::Check, &all)) };
+        let (rows, purpose) = (["old", "new"].map(row), Purpose { clause: Clause::Check, columns: &[], first: 0 });
+        let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
+        replace_literals(text, &time_constants(&query))
+    }
+
     /// An expression over the rows of a table, as the one target of a query.
     pub fn bind_value(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<Query, SqlError> {
         let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());

@@ -95,6 +95,37 @@ fn list_of_constants(parser: &mut Parser, left: &Expr) -> Option<Expr> {
     Some(Expr::InList { expr: Box::new(left.clone()), list, negated })
 }
 
+/// Reads `IN (` if a list follows whose first value begins with a subquery. sqlparser would take that for the whole.
+/// Returns whether NOT was read.
+fn eat_list_after_subquery(parser: &mut Parser) -> Option<bool> {
+    let negated = keyword_at(parser, 0) == Keyword::NOT;
+    let open = usize::from(negated) + 1;
+    if keyword_at(parser, open - 1) != Keyword::IN {
+        return None;
+    }
+    let after = &parser.token_at(after_first_query(parser, parser.index() + open)?);
+    if after.token == Token::RParen || continues_query(after) {
+        return None;
+    }
+    (0..=open).for_each(|_| parser.advance_token());
+    Some(negated)
+}
+
+/// The operator for patterns that comes next. sqlparser lets it bind as loosely as `=`.
+fn match_operator(parser: &Parser) -> Option<BinaryOperator> {
+    Some(match parser.peek_token_ref().token {
+        Token::Tilde => BinaryOperator::PGRegexMatch,
+        Token::TildeAsterisk => BinaryOperator::PGRegexIMatch,
+        Token::ExclamationMarkTilde => BinaryOperator::PGRegexNotMatch,
+        Token::ExclamationMarkTildeAsterisk => BinaryOperator::PGRegexNotIMatch,
+        Token::DoubleTilde => BinaryOperator::PGLikeMatch,
+        Token::DoubleTildeAsterisk => BinaryOperator::PGILikeMatch,
+        Token::ExclamationMarkDoubleTilde => BinaryOperator::PGNotLikeMatch,
+        Token::ExclamationMarkDoubleTildeAsterisk => BinaryOperator::PGNotILikeMatch,
+        _ => return None,
+    })
+}
+
 fn keyword(token: &TokenWithSpan) -> Keyword {
     if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
 }
@@ -144,6 +175,8 @@ impl Dialect for Postgres {
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
         if is_isnull(parser) {
             Some(Ok(self.prec_value(Precedence::Is)))
+        } else if match_operator(parser).is_some() {
+            Some(Ok(self.prec_value(Precedence::PgOther)))
         } else {
             self.like.get_next_precedence(parser)
         }
@@ -164,6 +197,21 @@ impl Dialect for Postgres {
         }
         if let Some(operator) = quantified_operator(parser) {
             return Some(quantified(parser, left, operator));
+        }
+        if let Some(op) = match_operator(parser) {
+            parser.advance_token();
+            // Released versions take `s ~ a || b` for a match with both parts, which PostgreSQL refuses as a condition.
+            let pattern = parser.parse_subexpr(self.prec_value(Precedence::Like));
+            return Some(pattern.map(|right| Expr::BinaryOp {
+                left: Box::new(left.clone()),
+                op,
+                right: Box::new(right),
+            }));
+        }
+        if let Some(negated) = eat_list_after_subquery(parser) {
+            let list = parser.parse_comma_separated(Parser::parse_expr);
+            let list = list.and_then(|list| parser.expect_token(&Token::RParen).map(|_| list));
+            return Some(list.map(|list| Expr::InList { expr: Box::new(left.clone()), list, negated }));
         }
         if let Some(between) = eat_between(parser) {
             return Some(self.between(parser, left, between));
@@ -286,20 +334,29 @@ fn is_values(parser: &Parser) -> bool {
 
 /// Whether a query such as `((SELECT 1) UNION SELECT 2)` comes next, whose first part sqlparser would take for a value.
 fn is_compound_query(parser: &Parser) -> bool {
-    use Keyword::{EXCEPT, FETCH, INTERSECT, LIMIT, OFFSET, ORDER, SELECT, UNION, VALUES, WITH};
-    let token = |ahead: usize| &parser.token_at(parser.index() + ahead).token;
-    let is_among =
-        |ahead: usize, all: &[Keyword]| matches!(token(ahead), Token::Word(word) if all.contains(&word.keyword));
-    let opened = (0..).take_while(|ahead| *token(*ahead) == Token::LParen).count();
-    if opened < 2 || !is_among(opened, &[SELECT, VALUES, WITH]) {
-        return false;
+    after_first_query(parser, parser.index()).is_some_and(|after| continues_query(parser.token_at(after)))
+}
+
+fn continues_query(token: &TokenWithSpan) -> bool {
+    use Keyword::{EXCEPT, FETCH, INTERSECT, LIMIT, OFFSET, ORDER, UNION};
+    [UNION, INTERSECT, EXCEPT, ORDER, LIMIT, OFFSET, FETCH].contains(&keyword(token))
+}
+
+/// For `((SELECT 1) ...` at `start`, the position of the token after the inner parentheses.
+fn after_first_query(parser: &Parser, start: usize) -> Option<usize> {
+    let token = |at: usize| &parser.token_at(at).token;
+    let opened = (start..).take_while(|at| *token(*at) == Token::LParen).count();
+    let is_query =
+        matches!(keyword(parser.token_at(start + opened)), Keyword::SELECT | Keyword::VALUES | Keyword::WITH);
+    if opened < 2 || !is_query {
+        return None;
     }
     let mut depth = 0;
-    let close = (1..).find(|ahead| {
-        depth += i32::from(*token(*ahead) == Token::LParen) - i32::from(*token(*ahead) == Token::RParen);
-        depth == 0 || *token(*ahead) == Token::EOF
+    let close = (start + 1..).find(|at| {
+        depth += i32::from(*token(*at) == Token::LParen) - i32::from(*token(*at) == Token::RParen);
+        depth == 0 || *token(*at) == Token::EOF
     });
-    close.is_some_and(|close| is_among(close + 1, &[UNION, INTERSECT, EXCEPT, ORDER, LIMIT, OFFSET, FETCH]))
+    close.map(|close| close + 1)
 }
 
 fn keyword_at(parser: &Parser, ahead: usize) -> Keyword {
@@ -334,11 +391,17 @@ fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
     })
 }
 
-/// Reads a literal such as `inet '10.0.0.1'`, for the built-in types that sqlparser does not know.
+/// Reads a literal such as `inet '10.0.0.1'` or `app.mood 'sad'`, for the types that sqlparser does not know.
 fn typed_literal(parser: &mut Parser) -> Option<Expr> {
-    let [word, text] = parser.peek_tokens_ref();
-    let (Token::Word(name), Token::SingleQuotedString(literal)) = (&word.token, &text.token) else { return None };
-    Some(name.value.to_ascii_lowercase()).filter(|name| name == "name" || Packed::parse(name).is_some())?;
+    let Token::Word(name) = &parser.peek_token_ref().token else { return None };
+    let is_qualified = parser.peek_nth_token_ref(1).token == Token::Period
+        && matches!(parser.peek_nth_token_ref(2).token, Token::Word(_));
+    let text = parser.peek_nth_token_ref(if is_qualified { 3 } else { 1 });
+    let Token::SingleQuotedString(literal) = &text.token else { return None };
+    let is_built_in = |name: String| name == "name" || Packed::parse(&name).is_some();
+    if !is_qualified && name.keyword != Keyword::NoKeyword && !is_built_in(name.value.to_ascii_lowercase()) {
+        return None;
+    }
     let expr = Box::new(Expr::Value(Value::SingleQuotedString(literal.clone()).with_span(text.span)));
     let data_type = parser.parse_data_type().ok()?;
     parser.advance_token();

@@ -34,6 +34,7 @@ fn figure(expr: &Expr) -> Option<(String, u8)> {
             });
             field.map_or_else(|| figure(root), |name| strong(&name))
         }
+        Expr::QualifiedWildcard(name, _) => strong(&identifier(name.0.last()?.as_ident()?)),
         Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => figure(inner),
         Expr::Function(function) => {
             let name = function.name.0.last().and_then(|part| part.as_ident()).map(identifier)?;
@@ -98,6 +99,12 @@ fn type_name(data_type: &DataType) -> String {
         DataType::Time(..) => "time",
         DataType::Interval { .. } => "interval",
         DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => return type_name(element),
+        DataType::Custom(name, _)
+            if let [_, .., last] = &name.0[..]
+                && let Some(last) = last.as_ident() =>
+        {
+            return identifier(last);
+        }
         other => return other.to_string().to_ascii_lowercase(),
     }
     .to_owned()
@@ -118,6 +125,7 @@ mod tests {
         check("time_bucket('1 hour', time)", "time_bucket");
         check("a::int", "a");
         check("1::int", "int4");
+        check("app.mood 'sad'", "mood");
         check("'x'::timestamp with time zone", "timestamptz");
         check("CASE WHEN a THEN 1 END", "case");
         check("CASE WHEN a THEN 1 ELSE b END", "b");

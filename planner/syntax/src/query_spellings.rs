@@ -60,11 +60,23 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
             [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
             [Keyword::SUBSTRING, ..] if is(&tokens, at + 1, &Token::LParen) => similar_to_from(&mut tokens, at + 2),
+            _ if is(&tokens, at, &Token::Period) && is(&tokens, at + 1, &Token::Mul) => wrap_row(&mut tokens, at),
             _ => {}
         }
         at += 1;
     }
     tokens
+}
+
+/// Puts `t.*` into parentheses before a cast or IS. In a list sqlparser would end the item at the star.
+fn wrap_row(tokens: &mut Vec<TokenWithSpan>, period: usize) {
+    let is_operand = is(tokens, period + 2, &Token::DoubleColon) || words(tokens, period + 2)[0] == Keyword::IS;
+    let is_name = |at: usize| matches!(tokens[at].token, Token::Word(_));
+    let Some(name) = period.checked_sub(1).filter(|name| is_operand && is_name(*name)) else { return };
+    let has_schema = name > 1 && is(tokens, name - 1, &Token::Period) && is_name(name - 2);
+    let first = if has_schema { name - 2 } else { name };
+    tokens.insert(period + 2, TokenWithSpan::new(Token::RParen, tokens[period + 1].span));
+    tokens.insert(first, TokenWithSpan::new(Token::LParen, tokens[first].span));
 }
 
 pub(crate) fn words(tokens: &[TokenWithSpan], at: usize) -> [Keyword; 3] {

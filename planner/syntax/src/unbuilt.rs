@@ -38,6 +38,8 @@ const PHRASES: [(&[&str], &str); 12] = [
     (&["xmltable"], "XML"),
 ];
 
+const SET_OPERATORS: [Keyword; 3] = [Keyword::UNION, Keyword::INTERSECT, Keyword::EXCEPT];
+
 /// The form that begins at the token where the parser has failed.
 pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String> {
     let before = |back: usize| at.checked_sub(back).map_or(Keyword::NoKeyword, |at| keyword(&tokens[at]));
@@ -74,6 +76,15 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         {
             "a column definition list without an alias"
         }
+        (Token::Lt | Token::LtEq | Token::Eq | Token::Neq | Token::GtEq | Token::Gt, _)
+            if is_after(&Token::Mul) && tokens[at - 1].span.end == tokens[at].span.start =>
+        {
+            "a comparison of rows by their bytes"
+        }
+        (_, [Keyword::SELECT, ..]) if before(2) == Keyword::SELECT && SET_OPERATORS.contains(&before(1)) => {
+            "a set operation without columns"
+        }
+        _ if before(0) == Keyword::INHERIT && has(Keyword::ALTER) && has(Keyword::TABLE) => "inheritance",
         (Token::Mul, _) if before(2) == Keyword::FROM => "a star after the name of a table",
         _ => return None,
     };

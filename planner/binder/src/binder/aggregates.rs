@@ -140,7 +140,11 @@ impl Binder<'_> {
                 format!("grouping operations are not allowed in {}", clause.name()),
             ));
         }
-        let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key))).collect::<Result<_>>()?;
+        let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key)));
+        let keys: Vec<Expr> = keys.collect::<Result<_>>()?;
+        if keys.iter().all(|key| matches!(key.node, Node::Column(column) if column.up > 0)) {
+            return Err(SqlError::unsupported("GROUPING of the groups of an outer query is not supported"));
+        }
         Ok(Expr::new(Node::Grouping(keys), Type::Int4))
     }
 }

@@ -57,6 +57,10 @@ impl Session {
             *text = catalog.with_type_paths(text);
         }
         self.check_condition(&trigger, &table, catalog).await?;
+        if let Some(text) = &mut trigger.condition {
+            // Released versions accept subqueries here, which a condition of a table cannot have.
+            *text = self.planning(catalog).condition_with_fixed_times(text, &table).unwrap_or_else(|_| text.clone());
+        }
         self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {
             Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),

@@ -220,3 +220,6 @@ CREATE TYPE sheet AS (name text, top corner);
 SELECT (s).top.*, (s).name FROM (SELECT '(a,"(1,2)")'::sheet AS s) q;
 CREATE VIEW one_row AS SELECT (ROW(max(n), 3)).f2 FROM generate_series(1, 5) n;
 SELECT * FROM one_row;
+-- Literals after the name of their type.
+CREATE TYPE weather AS ENUM ('fair', 'foul');
+SELECT weather 'foul' > 'fair', public.weather 'fair';

@@ -69,3 +69,12 @@ CREATE FUNCTION keep_version() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF R
 CREATE TRIGGER keep_version AFTER UPDATE ON watched FOR EACH ROW EXECUTE FUNCTION keep_version();
 UPDATE watched SET v = 1;
 SELECT * FROM versions ORDER BY v;
+-- A condition keeps the times that it had at CREATE.
+CREATE FUNCTION spare() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+CREATE TABLE spared (t timestamptz);
+SET timezone = 'Asia/Tokyo';
+CREATE TRIGGER young BEFORE DELETE ON spared FOR EACH ROW WHEN (OLD.t >= '2020-01-01') EXECUTE FUNCTION spare();
+INSERT INTO spared VALUES ('2020-01-01 05:00'), ('2019-12-31 23:00');
+SET timezone = 'UTC';
+DELETE FROM spared;
+SELECT * FROM spared;
