@@ -14,6 +14,7 @@ use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use crate::nan::OneNan;
 use crate::numeric;
 use crate::packed::{Packed, range};
 use crate::time::US_PER_DAY;
@@ -65,11 +66,11 @@ pub fn as_referenced(key: u128) -> u128 {
 fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
     match (values.data_type(), sql_type) {
         (DataType::Float32, _) => {
-            let one = |value: f32| if value.is_nan() { f32::NAN } else { value + 0.0 };
+            let one = |value: f32| (value + 0.0).with_one_nan();
             Arc::new(values.as_primitive::<Float32Type>().unary::<_, Float32Type>(one) as Float32Array)
         }
         (DataType::Float64, _) => {
-            let one = |value: f64| if value.is_nan() { f64::NAN } else { value + 0.0 };
+            let one = |value: f64| (value + 0.0).with_one_nan();
             Arc::new(values.as_primitive::<Float64Type>().unary::<_, Float64Type>(one) as Float64Array)
         }
         (DataType::Utf8, SqlType::Char(_)) => {

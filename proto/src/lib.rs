@@ -7,14 +7,15 @@
 //! their keys. `rows` and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer.
 //! `convert` translates to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
-//! escaped bytes. `numeric` and `packed` hold values as byte strings. `durations` and `usage` add up what nodes count,
-//! and `safety` tells whether a node may be lost.
+//! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
+//! `usage` add up what nodes count, and `safety` tells whether a node may be lost.
 
 pub mod bytea;
 pub mod calendar;
 pub mod ids;
 pub mod time;
 pub mod sqlstate;
+pub mod nan;
 pub mod numeric;
 pub mod packed;
 pub mod types;

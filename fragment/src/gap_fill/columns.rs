@@ -13,6 +13,7 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, internal_err};
 use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::SqlType;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use super::filling::{Filled, Lookup};
@@ -222,7 +223,7 @@ impl Number for f64 {
         }
         let distance = |from: i64, to: i64| (i128::from(to) - i128::from(from)) as Self;
         let sum = last.value * distance(time, next.time) + next.value * distance(last.time, time);
-        Ok(sum / distance(last.time, next.time))
+        Ok((sum / distance(last.time, next.time)).with_one_nan())
     }
 }
 

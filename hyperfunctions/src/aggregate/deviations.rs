@@ -16,6 +16,7 @@ use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_na
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF, Signature, Volatility,
 };
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::{no_such_function, refusal};
@@ -32,7 +33,7 @@ impl Kind {
     fn of(self, moments: Moments) -> Option<f64> {
         let divisor = moments.count - f64::from(u8::from(self.is_sample));
         let variance = (divisor > 0.0).then(|| moments.squares / divisor)?;
-        Some(if self.is_deviation { variance.sqrt() } else { variance })
+        Some(if self.is_deviation { variance.sqrt() } else { variance }.with_one_nan())
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod distinct_sums;
 pub(crate) mod ends;
 mod interval_extremes;
 pub(crate) mod extremes;
+mod float_sums;
 pub(crate) mod gathered;
 pub(crate) mod histogram;
 pub(crate) mod interval_sums;

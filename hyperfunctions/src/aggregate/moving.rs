@@ -10,6 +10,7 @@ use arrow::datatypes::{DataType, FieldRef, Float64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
+use meridian_proto::nan::OneNan;
 
 /// Longest frame that is added up from its first row, which gives PostgreSQL's last digits.
 const SHORT_FRAME_ROWS: usize = 256;
@@ -64,7 +65,9 @@ impl Accumulator for MovingSum {
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let count = self.older.len() + self.newer.len();
         let sum = self.older.last().unwrap_or(&0.0) + self.newer_sum;
-        Ok(ScalarValue::Float64((count > 0).then(|| if self.is_average { sum / count as f64 } else { sum })))
+        Ok(ScalarValue::Float64(
+            (count > 0).then(|| if self.is_average { sum / count as f64 } else { sum }.with_one_nan()),
+        ))
     }
 
     fn size(&self) -> usize {

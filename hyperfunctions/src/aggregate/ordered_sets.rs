@@ -14,6 +14,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_proto::SqlType;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
@@ -318,7 +319,7 @@ fn between(sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
     if let Some(values) = sorted.as_primitive_opt::<Float64Type>() {
         let value = |(before, behind, part): (usize, usize, f64)| {
             let (before, behind): (f64, f64) = (values.value(before), values.value(behind));
-            if before == behind { before } else { before + part * (behind - before) }
+            if before == behind { before } else { (before + part * (behind - before)).with_one_nan() }
         };
         return Ok(Arc::new(places.map(|place| place.map(value)).collect::<Float64Array>()));
     }

@@ -21,6 +21,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, GroupsAccumulator,
 
 use crate::aggregate::averages::{Divided, DividedGroups};
 use crate::aggregate::distinct_sums::{DistinctSum, state_type};
+use crate::aggregate::float_sums::{FloatSum, FloatSums};
 use crate::aggregate::interval_sums::{IntervalSum, is_of_intervals};
 use crate::aggregate::moving::MovingSum;
 use crate::aggregate::numeric_sums::{NumericSum, NumericSums, SlidingSum};
@@ -172,6 +173,9 @@ macro_rules! delegate {
                     Way::Unlimited => Box::new(NumericSum::new($is_average)),
                     Way::Wide { narrow, wide } => Box::new(WideSum::new(narrow, wide)),
                     Way::Divided => Box::new(Divided(self.inner.accumulator(self.with_inner_type(args)?)?)),
+                    Way::DataFusion if args.return_type().is_floating() => {
+                        Box::new(FloatSum(self.inner.accumulator(args)?))
+                    }
                     Way::DataFusion => self.inner.accumulator(args)?,
                 })
             }
@@ -205,6 +209,9 @@ macro_rules! delegate {
                     Way::Wide { narrow, wide } => Box::new(WideSums::new(narrow, wide)),
                     Way::Divided => {
                         Box::new(DividedGroups(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
+                    }
+                    _ if args.return_type().is_floating() => {
+                        Box::new(FloatSums(self.inner.create_groups_accumulator(args)?))
                     }
                     _ => self.inner.create_groups_accumulator(args)?,
                 })

@@ -9,6 +9,7 @@ use arrow::compute::kernels::numeric;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type, Float64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_proto::nan::OneNan;
 use meridian_proto::numeric::write_text;
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
@@ -24,13 +25,15 @@ enum Operation {
     FloatSubtract,
     FloatMultiply,
     FloatDivide,
+    FloatNegate,
+    OneNan,
     Round,
     NumericToDouble,
     DoubleToReal,
 }
 
 impl Operation {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::IntegerAdd,
         Self::IntegerSubtract,
         Self::IntegerMultiply,
@@ -38,6 +41,8 @@ impl Operation {
         Self::FloatSubtract,
         Self::FloatMultiply,
         Self::FloatDivide,
+        Self::FloatNegate,
+        Self::OneNan,
         Self::Round,
         Self::NumericToDouble,
         Self::DoubleToReal,
@@ -52,6 +57,8 @@ impl Operation {
             Self::FloatSubtract => "float_subtract",
             Self::FloatMultiply => "float_multiply",
             Self::FloatDivide => "float_divide",
+            Self::FloatNegate => "float_negate",
+            Self::OneNan => "one_nan",
             Self::Round => "round_half_even",
             Self::NumericToDouble => "numeric_to_double",
             Self::DoubleToReal => "double_to_real",
@@ -61,16 +68,14 @@ impl Operation {
     fn takes(self, data_type: &DataType) -> bool {
         match self {
             Self::IntegerAdd | Self::IntegerSubtract | Self::IntegerMultiply => data_type.is_integer(),
-            Self::FloatAdd | Self::FloatSubtract | Self::FloatMultiply | Self::FloatDivide | Self::Round => {
-                data_type.is_floating()
-            }
             Self::NumericToDouble => matches!(data_type, DataType::Decimal128(..) | DataType::LargeBinary),
             Self::DoubleToReal => *data_type == DataType::Float64,
+            _ => data_type.is_floating(),
         }
     }
 
     fn takes_one(self) -> bool {
-        matches!(self, Self::Round | Self::NumericToDouble | Self::DoubleToReal)
+        matches!(self, Self::FloatNegate | Self::OneNan | Self::Round | Self::NumericToDouble | Self::DoubleToReal)
     }
 }
 
@@ -129,7 +134,7 @@ getters! {
 
 impl Properties for Arithmetic {
     fn is_total(&self) -> bool {
-        matches!(self.operation, Operation::Round | Operation::NumericToDouble)
+        self.operation.takes_one() && self.operation != Operation::DoubleToReal
     }
 }
 
@@ -163,6 +168,8 @@ impl ScalarUDFImpl for Arithmetic {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let result = match (self.operation, args.args.as_slice()) {
+            (Operation::FloatNegate, [value]) => numeric::neg(&value.to_array(args.number_rows)?)?.with_one_nan(),
+            (Operation::OneNan, [value]) => value.to_array(args.number_rows)?.with_one_nan(),
             (Operation::Round, [value]) => round(&value.to_array(args.number_rows)?)?,
             (Operation::NumericToDouble, [value]) => doubles(&value.to_array(args.number_rows)?)?,
             (Operation::DoubleToReal, [value]) => reals(&value.to_array(args.number_rows)?)?,
@@ -205,28 +212,27 @@ fn floats(operation: Operation, left: &ColumnarValue, right: &ColumnarValue, row
         _ => divide_floats(left, right, rows)?,
     };
     match result.data_type() {
-        DataType::Float64 => check_floats::<Float64Type>(operation, &result, left, right)?,
-        DataType::Float32 => check_floats::<Float32Type>(operation, &result, left, right)?,
-        other => return internal_err!("float arithmetic of {other}"),
+        DataType::Float64 => checked_floats::<Float64Type>(operation, result, left, right),
+        DataType::Float32 => checked_floats::<Float32Type>(operation, result, left, right),
+        other => internal_err!("float arithmetic of {other}"),
     }
-    Ok(result)
 }
 
 /// Refuses an infinite result of finite numbers, and a zero that results from other numbers by underflow.
-fn check_floats<T: ArrowPrimitiveType>(
+fn checked_floats<T: ArrowPrimitiveType>(
     operation: Operation,
-    result: &ArrayRef,
+    result: ArrayRef,
     left: &ColumnarValue,
     right: &ColumnarValue,
-) -> Result<()>
+) -> Result<ArrayRef>
 where
     T::Native: Into<f64>,
 {
     let scales = matches!(operation, Operation::FloatMultiply | Operation::FloatDivide);
-    let is_suspect = |value: f64| value.is_infinite() || (scales && value == 0.0);
+    let is_suspect = |value: f64| !value.is_finite() | (scales & (value == 0.0));
     let results = result.as_primitive::<T>();
-    if !results.values().iter().any(|value| is_suspect((*value).into())) {
-        return Ok(());
+    if !results.values().iter().fold(false, |found, value| found | is_suspect((*value).into())) {
+        return Ok(result);
     }
     let (left, right) = (left.to_array(result.len())?, right.to_array(result.len())?);
     let (left, right) = (left.as_primitive::<T>(), right.as_primitive::<T>());
@@ -241,7 +247,7 @@ where
             return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"));
         }
     }
-    Ok(())
+    Ok(result.with_one_nan())
 }
 
 /// The nearest doubles of numerics without limits, found by parsing their text.

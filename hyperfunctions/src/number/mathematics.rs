@@ -10,6 +10,7 @@ use arrow::datatypes::Float64Type;
 use arrow::error::ArrowError;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::{
     DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE,
 };
@@ -97,7 +98,7 @@ fn each(columns: &[ArrayRef], function: fn(f64) -> Outcome) -> Result<ArrayRef> 
     let [values] = columns else { return internal_err!("a function of one number") };
     let fallible = |value: f64| function(value).map_err(|(sqlstate, message)| refusal(sqlstate, message));
     let results: Float64Array = values.as_primitive::<Float64Type>().try_unary(fallible)?;
-    Ok(Arc::new(results))
+    Ok((Arc::new(results) as ArrayRef).with_one_nan())
 }
 
 fn pairs(columns: &[ArrayRef], function: fn(f64, f64) -> Outcome) -> Result<ArrayRef> {
@@ -106,7 +107,7 @@ fn pairs(columns: &[ArrayRef], function: fn(f64, f64) -> Outcome) -> Result<Arra
     let fallible =
         |a: f64, b: f64| function(a, b).map_err(|(sqlstate, message)| ArrowError::from(refusal(sqlstate, message)));
     let results: Float64Array = try_binary(left, right, fallible)?;
-    Ok(Arc::new(results))
+    Ok((Arc::new(results) as ArrayRef).with_one_nan())
 }
 
 fn square_root(value: f64) -> Outcome {

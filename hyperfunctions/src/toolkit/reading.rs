@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray};
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::zone::Zone;
 
@@ -21,7 +22,8 @@ pub(super) fn each<T: ArrowPrimitiveType>(
     place: usize,
     read: impl Fn(Summary, usize) -> Result<Option<T::Native>>,
 ) -> Result<ArrayRef> {
-    Ok(Arc::new(rows(columns, place, read)?.into_iter().collect::<PrimitiveArray<T>>()))
+    let values: ArrayRef = Arc::new(rows(columns, place, read)?.into_iter().collect::<PrimitiveArray<T>>());
+    Ok(values.with_one_nan())
 }
 
 /// Like [`each`], for results of any type.

@@ -12,6 +12,7 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::nan::OneNan;
 use meridian_proto::packed::Packed;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
@@ -254,8 +255,8 @@ impl ColumnBuilder {
             Values::Int2(builder) => builder.append_value(i16::from_be_bytes(exact(bytes)?)),
             Values::Int4(builder) => builder.append_value(i32::from_be_bytes(exact(bytes)?)),
             Values::Int8(builder) => builder.append_value(i64::from_be_bytes(exact(bytes)?)),
-            Values::Float4(builder) => builder.append_value(f32::from_be_bytes(exact(bytes)?)),
-            Values::Float8(builder) => builder.append_value(f64::from_be_bytes(exact(bytes)?)),
+            Values::Float4(builder) => builder.append_value(f32::from_be_bytes(exact(bytes)?).with_one_nan()),
+            Values::Float8(builder) => builder.append_value(f64::from_be_bytes(exact(bytes)?).with_one_nan()),
             Values::Numeric(builder, limits) => builder.append_value(numeric::parse_binary(bytes, *limits)?),
             Values::Unlimited(builder, value) => {
                 value.clear();

@@ -102,6 +102,11 @@ impl Lowering<'_> {
                 }
                 self.emit(sink, name, values, &clauses)?
             }
+            // The statistics of pairs are DataFusion's, which leaves NaNs as the processor makes them.
+            Implementation::Kernel(name) if values.len() == 2 && aggregate.result == Type::Float8 => {
+                let result = self.emit(sink, name, values, &clauses)?;
+                self.kernel("one_nan", vec![result])?
+            }
             Implementation::Kernel(name) => self.emit(sink, name, values, &clauses)?,
             Implementation::Special(special) => self.special_aggregate(sink, special, aggregate, values, clauses)?,
             _ => return Err(lost(&call.function.name)),

@@ -98,6 +98,7 @@ impl Lowering<'_> {
             of if of.is_integer() => {
                 self.kernel("int_subtract", vec![Value::constant(ScalarValue::new_zero(of)?), value])
             }
+            of if of.is_floating() => self.kernel("float_negate", vec![value]),
             _ => Ok(Value { expr: Expr::Negative(Box::new(value.expr)), ..value }),
         }
     }

@@ -202,7 +202,7 @@ fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
 fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => operator_fails(binary),
-        Expr::Negative(inner) => !inner.get_type(schema).is_ok_and(|data_type| data_type.is_floating()),
+        Expr::Negative(_) => true,
         Expr::Cast(cast) => {
             let to = cast.field.data_type();
             !cast.expr.get_type(schema).is_ok_and(|from| fits_always(&from, to))

@@ -4,6 +4,7 @@
 use std::io::Write as _;
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::error::{ValueError, lossy};
@@ -95,7 +96,7 @@ fn parse_f64_any(input: &[u8]) -> Result<f64, ValueError> {
     if (value.is_infinite() && !is_word) || (value == 0.0 && has_value(text)) {
         return Err(out_of_range(trim(input), "double precision"));
     }
-    Ok(value)
+    Ok(value.with_one_nan())
 }
 
 #[cold]
@@ -109,7 +110,7 @@ fn parse_f32_any(input: &[u8]) -> Result<f32, ValueError> {
     if (value.is_infinite() && !is_word) || (value == 0.0 && has_value(text)) {
         return Err(out_of_range(trim(input), "real"));
     }
-    Ok(value)
+    Ok(value.with_one_nan())
 }
 
 fn number_text<'a>(input: &'a [u8], type_name: &str) -> Result<&'a str, ValueError> {

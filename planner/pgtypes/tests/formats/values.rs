@@ -20,6 +20,7 @@ fn is_known_difference(sql_type: &str, literal: &str) -> Option<&'static str> {
         ("interval", "9223372036854775807 us" | "100000000 hours" | "PT9223372036854S") => {
             Some("Arrow counts an interval's time in nanoseconds")
         }
+        ("real" | "double precision", "-nan") => Some("all NaNs have the same bits, since Arrow compares those"),
         _ => None,
     }
 }
@@ -37,12 +38,7 @@ fn check(sql_type: &str, zone: &str, literal: &[u8]) -> Vec<String> {
     let mut binary = BytesMut::new();
     Encoder::new(&sql_type, &array, &format).binary(0, &mut binary);
     let again = from_text(&sql_type, printed.as_bytes(), &format).expect("our own text is read");
-    if printed == "NaN" {
-        // The text form of NaN has no sign.
-        assert_eq!(to_text(&sql_type, &again, 0, &format).as_deref(), Some("NaN"), "text NaN of {sql_type}");
-    } else {
-        assert_eq!(again.to_data(), array.to_data(), "text {printed} of {sql_type}");
-    }
+    assert_eq!(again.to_data(), array.to_data(), "text {printed} of {sql_type}");
     let again = from_binary(&sql_type, &binary).expect("our own binary form is read");
     assert_eq!(again.to_data(), array.to_data(), "binary form of {sql_type} {printed}");
     vec!["ok".to_owned(), printed, binary.iter().map(|byte| format!("{byte:02x}")).collect()]

@@ -14,6 +14,7 @@ use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::SQL_TYPE_KEY;
@@ -58,9 +59,10 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
         (Arrow::Utf8 | Arrow::LargeUtf8 | Arrow::Utf8View, _) => from_texts(array, wanted, format),
         (Arrow::Boolean, Sql::Bool)
         | (Arrow::FixedSizeBinary(16), Sql::Uuid | Sql::Bytea)
-        | (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, Sql::Bytea)
-        | (Arrow::Float16 | Arrow::Float32, Sql::Float4 | Sql::Float8)
-        | (Arrow::Float64, Sql::Float8) => Ok(cast(array, &wanted.arrow())?),
+        | (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, Sql::Bytea) => Ok(cast(array, &wanted.arrow())?),
+        (Arrow::Float16 | Arrow::Float32, Sql::Float4 | Sql::Float8) | (Arrow::Float64, Sql::Float8) => {
+            Ok(cast(array, &wanted.arrow())?.with_one_nan())
+        }
         (given, _) if given.is_integer() && is_number && !matches!(wanted, Sql::Numeric(_)) => exactly(array, wanted),
         (given, _) if given.is_floating() && is_whole => whole_numbers(array, wanted),
         // Through their digits, numbers get PostgreSQL's rounding and range checks.

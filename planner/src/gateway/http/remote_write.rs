@@ -8,6 +8,7 @@ use arrow::datatypes::{Field, Schema};
 use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::{
     CHARACTER_NOT_IN_REPERTOIRE, DUPLICATE_JSON_OBJECT_KEY_VALUE, INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED,
 };
@@ -125,7 +126,7 @@ impl Samples {
             self.times.append_value(sample.time_ms);
             self.names.append_option(name);
             self.labels.append_value(&labels);
-            self.values.append_option(Some(sample.value).filter(|value| value.to_bits() != STALE_BITS));
+            self.values.append_option((sample.value.to_bits() != STALE_BITS).then(|| sample.value.with_one_nan()));
             self.origins.push(number);
         }
         Ok(())

@@ -93,3 +93,17 @@ SELECT s FROM x WHERE s IN (SELECT s FROM x WHERE EXISTS (SELECT max(ip) FROM x 
 SELECT mode() WITHIN GROUP (ORDER BY j), mode() WITHIN GROUP (ORDER BY j DESC), percentile_disc(ARRAY[0, 0.3, 0.6, 1]) WITHIN GROUP (ORDER BY j) FROM (VALUES ('10'::jsonb), ('9'), ('"z"'), ('null'), ('[1]'), ('true'), ('{}')) q (j);
 SELECT greatest(NULL::bpchar, p), coalesce(p, 'a'::bpchar) FROM e WHERE p IS NOT NULL;
 SELECT count(DISTINCT e.k) FROM c RIGHT JOIN e USING (k) CROSS JOIN LATERAL (SELECT a.n FROM a WHERE c.k = 1) r;
+
+-- Every NaN is equal to the others, and greater than all numbers
+SELECT x, x = 'NaN', x > 1, -x = x, (x::real * 2) >= 'inf' FROM (SELECT 'inf'::float8 * (k - k) AS x FROM a) q;
+SELECT '-NaN'::float8 = 'NaN', -'NaN'::real > 0, 'inf'::float8 / 'inf' IN (1, 'NaN'), ARRAY['inf'::float8 - 'inf'] = '{NaN}';
+SELECT sum(x) = 'NaN', avg(x) > 0, sum(DISTINCT x) > 0, stddev(x) = 'NaN', regr_sxx(x, x) > 0, percentile_cont(0.5) WITHIN GROUP (ORDER BY x) > 0 FROM (VALUES ('inf'::float8), ('-inf')) t (x);
+SELECT k, sum(x) = 'NaN', avg(x) > 0 FROM a, (VALUES ('inf'::float8), ('-inf')) t (x) GROUP BY k;
+SELECT sum(x) OVER (ORDER BY x) > 0, avg(x) OVER (ORDER BY x ROWS 1 PRECEDING) > 0 FROM (VALUES ('inf'::float8), ('-inf')) t (x);
+SELECT count(*), count(DISTINCT x) FROM (SELECT 'inf'::float8 * (k - 1) AS x FROM a UNION ALL SELECT 'NaN') q JOIN (VALUES ('NaN'::float8)) t (x) USING (x);
+
+-- Forms that sqlparser reads in another way
+SELECT id FROM a WHERE k IN ((SELECT min(k) FROM a), (SELECT max(k) FROM a)) OR v NOT IN ((SELECT min(v) FROM a) + 1, 3);
+SELECT id FROM a WHERE k IN ((SELECT k FROM b)) AND v IN ((SELECT 1) UNION (SELECT 2));
+SELECT false = s ~ 'a', s ~~ 'a%' IN (true), s || 'b' !~* 'AB' IS NULL FROM a;
+SELECT a.* IS NULL, a.*::text, pg_catalog.date '2020-01-01' FROM a;
