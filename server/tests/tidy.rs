@@ -175,6 +175,7 @@ const UPSTREAM: &[&str] = &[
     "DiskManager",
     "DiskManagerBuilder",
     "DiskManagerMode",
+    "SpillManager",
     "disk_manager",
     "with_disk_manager_builder",
     "worker_threads",

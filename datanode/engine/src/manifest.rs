@@ -20,7 +20,7 @@ use crate::stored::{self, OrderV2, SchemaV1, SortKeyV1};
 pub use self::state::StateV3;
 pub use self::versions::{Versions, validate_rewrite};
 
-/// Version 4 has the layout of version 3. Its runs may hold several commands, which a reader of version 3 would misread.
+/// Version 4 has the layout of version 3, whose readers would misread a run of several commands.
 pub const MANIFEST_FORMAT_VERSION: u32 = 4;
 /// The oldest version that a release wrote.
 const MANIFEST_FORMAT_OLDEST: u32 = 2;
@@ -70,7 +70,7 @@ pub struct SegmentV2 {
     pub segment: u64,
     pub rows: u64,
     pub file_bytes: u64,
-    /// Range of the commit timestamps. A run has the range of its commands that were not rolled back, if it has several.
+    /// Range of the commit timestamps. For a run of several commands: the range of those that were not rolled back.
     pub commits: Option<(u64, u64)>,
     /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
     pub time: Option<(i64, i64)>,

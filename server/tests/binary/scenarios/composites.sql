@@ -222,4 +222,4 @@ CREATE VIEW one_row AS SELECT (ROW(max(n), 3)).f2 FROM generate_series(1, 5) n;
 SELECT * FROM one_row;
 -- Literals after the name of their type.
 CREATE TYPE weather AS ENUM ('fair', 'foul');
-SELECT weather 'foul' > 'fair', public.weather 'fair';
+SELECT weather 'foul' > 'fair', pg_catalog.text 'fair';
