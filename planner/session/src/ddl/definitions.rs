@@ -8,7 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
-use meridian_planner_binder::tree::{Query, Source};
+use meridian_planner_binder::tree::{Node, Query, Source};
 use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::Assignment;
@@ -86,6 +86,17 @@ impl Session {
     ) -> Result<(), SqlError> {
         let name = name_of(&table);
         let (readers, naming) = (self.readers(&name, catalog), to.map(|to| Naming { relation: &name, from, to }));
+        // The text of a row gives its values by position.
+        let is_row = |of: &Type| matches!(of.innermost(), Type::Record(of) if of.name.as_ref() == Some(&name));
+        let has_text_of_row = |reader: &&Reader| {
+            reader.query.any(&mut |part, _| {
+                is_row(&part.of) && matches!(&part.node, Node::Cast(text, _) if matches!(text.node, Node::Constant(_)))
+            })
+        };
+        if let Some(reader) = readers.iter().find(has_text_of_row).filter(|_| from.is_none() || to.is_none()) {
+            let message = format!("view {} has a row of {} as a literal", reader.object.name, name.name);
+            return Err(SqlError::unsupported(message).with_hint("Write the row as ROW(...) in the view."));
+        }
         let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
         self.keep_table(table)?;
         self.keep_meanings(readers, &name, &columns, naming).await

@@ -223,3 +223,12 @@ SELECT * FROM one_row;
 -- Literals after the name of their type.
 CREATE TYPE weather AS ENUM ('fair', 'foul');
 SELECT weather 'foul' > 'fair', pg_catalog.text 'fair';
+-- A view with a table's row as a literal keeps the table's columns in their places.
+CREATE TABLE triple (a int, b int, c text);
+CREATE VIEW middle AS SELECT ('(1,2,x)'::triple).b;
+--! ALTER TABLE triple DROP a;
+--> error 0A000
+--! ALTER TABLE triple ADD d int;
+--> error 0A000
+ALTER TABLE triple RENAME c TO note;
+SELECT * FROM middle;
