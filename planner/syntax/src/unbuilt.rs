@@ -85,8 +85,23 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
             "a set operation without columns"
         }
         _ if before(0) == Keyword::INHERIT && has(Keyword::ALTER) && has(Keyword::TABLE) => "inheritance",
+        (_, [Keyword::AS | Keyword::FROM, ..]) if is_in_call_as_table(&tokens[..at]) => {
+            "a call with keywords among its arguments in FROM"
+        }
         (Token::Mul, _) if before(2) == Keyword::FROM => "a star after the name of a table",
         _ => return None,
     };
     Some(form.to_owned())
+}
+
+/// Whether the tokens end within the parentheses of a call such as `FROM CAST(1 AS text)`.
+fn is_in_call_as_table(tokens: &[TokenWithSpan]) -> bool {
+    use Keyword::{CAST, DISTINCT, EXTRACT, FROM, JOIN, LATERAL, OVERLAY, SUBSTRING, TRIM};
+    let mut depth = 0;
+    let open = tokens.iter().rposition(|token| {
+        depth += i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
+        depth < 0
+    });
+    let before = open.and_then(|open| open.checked_sub(3)).map(|start| words(tokens, start));
+    matches!(before, Some([first, FROM | JOIN | LATERAL, CAST | EXTRACT | OVERLAY | SUBSTRING | TRIM]) if first != DISTINCT)
 }

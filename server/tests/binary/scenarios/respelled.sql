@@ -76,3 +76,14 @@ SELECT DISTINCT ON (n % 7) n % 7 FROM generate_series(90, 1, -1) n;
 
 -- Another dialect's keyword is a name.
 SELECT top, top + 1 FROM (SELECT DISTINCT top FROM (VALUES (1)) v (top)) s;
+-- Forms that are not built are named, and blame no user.
+--! SELECT * FROM cast(1 AS text);
+--> error 0A000
+--! SELECT * FROM extract(year FROM date '2020-01-01');
+--> error 0A000
+--! SELECT UNION SELECT;
+--> error 0A000
+--! SELECT ROW(1) *< ROW(2);
+--> error 0A000
+--! SELECT (SELECT grouping(x)) FROM (VALUES (1)) v (x) GROUP BY x;
+--> error 0A000
