@@ -74,6 +74,12 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                     word.keyword = Keyword::NoKeyword;
                 }
             }
+            // The same for a table of these names, as another dialect's folder.
+            [Keyword::INSERT, Keyword::INTO, Keyword::LOCAL | Keyword::DIRECTORY] => {
+                if let Token::Word(word) = &mut tokens[at + 2].token {
+                    word.keyword = Keyword::NoKeyword;
+                }
+            }
             // In CREATE INDEX. Without inheritance, ONLY has no effect.
             [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
             [_, Keyword::ONLY, _] if precedes_table(&tokens, at) => only_to_hint(&mut tokens, at + 1),
