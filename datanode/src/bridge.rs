@@ -34,6 +34,8 @@ const STACK_BYTES: usize = 8 << 20;
 pub const MAILBOX_MESSAGES_MAX: usize = 1024;
 /// Scans that a shard runs at a time, without those that wait for their client to read. Further scans are queued.
 pub const SCANS_MAX: usize = 64;
+/// Scans of tiered chunks that a shard runs beside those. They keep their memory while they wait for the store.
+const TIERED_SCANS_MAX: usize = 8;
 /// Limit for a shard's open scans: running, queued, or waiting for their client to read.
 const SCANS_OPEN_MAX: usize = 1 << 14;
 /// Room in the inbox for control messages: heartbeats, status, shutdown.
@@ -79,6 +81,7 @@ struct Mailbox<S> {
     writes: Arc<Semaphore>,
     replication: Arc<Semaphore>,
     scans: Arc<Semaphore>,
+    tiered_scans: Arc<Semaphore>,
     scans_open: Arc<Semaphore>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -93,6 +96,7 @@ impl<S> Clone for ShardHandle<S> {
 pub struct Place {
     shard: ShardId,
     scans: Arc<Semaphore>,
+    tiered_scans: Arc<Semaphore>,
     held: Option<OwnedSemaphorePermit>,
     _open: OwnedSemaphorePermit,
 }
@@ -101,6 +105,13 @@ impl Place {
     /// Gives up the place, so that another scan can run. Call it before waiting for the client that reads the results.
     pub fn leave(&mut self) {
         self.held = None;
+    }
+
+    /// Exchanges the place for one among the scans of tiered chunks. A store that hangs then holds back no other scan.
+    pub async fn move_to_tier(&mut self) -> Result<(), Refusal> {
+        self.leave();
+        self.scans = Arc::clone(&self.tiered_scans);
+        self.enter().await
     }
 
     /// Waits for a place. Scans get places in the order in which they asked.
@@ -167,6 +178,7 @@ where
         writes: Arc::new(Semaphore::new(MAILBOX_MESSAGES_MAX)),
         replication: Arc::new(Semaphore::new(REPLICATION_MESSAGES_MAX)),
         scans: Arc::new(Semaphore::new(SCANS_MAX)),
+        tiered_scans: Arc::new(Semaphore::new(TIERED_SCANS_MAX)),
         scans_open: Arc::new(Semaphore::new(SCANS_OPEN_MAX)),
         thread: Mutex::new(Some(thread)),
     };
@@ -243,7 +255,8 @@ impl<S: Clone + 'static> ShardHandle<S> {
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
         let open = self.room(&self.0.scans_open).await?;
-        let mut place = Place { shard: self.0.shard, scans: Arc::clone(&self.0.scans), held: None, _open: open };
+        let (scans, tiered_scans) = (Arc::clone(&self.0.scans), Arc::clone(&self.0.tiered_scans));
+        let mut place = Place { shard: self.0.shard, scans, tiered_scans, held: None, _open: open };
         place.enter().await?;
         self.start(Lane::Scan, |owned| scan(owned, place))
     }
@@ -331,7 +344,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
 
     /// Refuses new requests from now on. A scan that gave up its place does not get another.
     fn close_rooms(&self) {
-        for room in [&self.0.writes, &self.0.scans, &self.0.scans_open] {
+        for room in [&self.0.writes, &self.0.scans, &self.0.tiered_scans, &self.0.scans_open] {
             room.close();
         }
     }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::TryStreamExt;
+use futures::future::join_all;
 use futures::stream::{self, Stream};
 use meridian_client::cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::Answer as Outcome;
@@ -32,6 +33,28 @@ impl DataNodeService for Service {
     async fn write(&self, request: Request<wire::WriteRequest>) -> Result<Response<wire::WriteResponse>, Status> {
         let call = WriteCall::try_from(request.into_inner())?;
         Ok(Response::new(self.0.write(call).await?))
+    }
+
+    async fn write_many(
+        &self,
+        request: Request<wire::WriteManyRequest>,
+    ) -> Result<Response<wire::WriteManyResponse>, Status> {
+        Ok(Response::new(LocalDataNode::write_many(self, request.into_inner()).await))
+    }
+
+    async fn resolve_many(
+        &self,
+        request: Request<wire::ResolveManyRequest>,
+    ) -> Result<Response<wire::ResolveManyResponse>, Status> {
+        Ok(Response::new(LocalDataNode::resolve_many(self, request.into_inner()).await))
+    }
+
+    async fn find_objects(
+        &self,
+        request: Request<wire::FindObjectsRequest>,
+    ) -> Result<Response<wire::FindObjectsResponse>, Status> {
+        self.0.find_objects(request.into_inner()).await?;
+        Ok(Response::new(wire::FindObjectsResponse {}))
     }
 
     async fn decide(&self, request: Request<wire::DecideRequest>) -> Result<Response<wire::DecideResponse>, Status> {
@@ -155,6 +178,25 @@ impl LocalDataNode for Service {
 
     async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
         self.0.write(WriteCall::try_from(request)?).await
+    }
+
+    async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
+        let writes = request.writes.into_iter().map(|write| async { self.0.write(WriteCall::try_from(write)?).await });
+        let mut response = wire::WriteManyResponse::default();
+        for (position, written) in (0..).zip(join_all(writes).await) {
+            match written {
+                Ok(written) => response.max_read = response.max_read.max(written.max_read),
+                Err(refusal) => drop(response.refusals.insert(position, refusal.into())),
+            }
+        }
+        response
+    }
+
+    async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {
+        let resolves =
+            request.resolves.into_iter().map(|of| async move { self.0.resolve(ResolveCall::try_from(of)?).await });
+        let refused = (0..).zip(join_all(resolves).await).filter(|(_, resolved)| resolved.is_err());
+        wire::ResolveManyResponse { refused: refused.map(|(position, _)| position).collect() }
     }
 
     async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Refusal> {

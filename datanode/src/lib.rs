@@ -9,6 +9,7 @@
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
+//! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
 //! Shards learn of the tables' keys from `indexes`.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
@@ -31,6 +32,10 @@ mod write_clock;
 mod replica_roles;
 mod indexes;
 mod floor;
+mod disk_figures;
+
+mod tier;
+
 mod replication;
 mod renewals;
 mod statement_error;
@@ -46,6 +51,8 @@ mod reads;
 mod changes;
 mod lock_calls;
 mod invalidations;
+mod tiering;
+
 mod images;
 mod grpc;
 mod retire;
@@ -60,3 +67,4 @@ pub use orders::HEARTBEAT;
 pub use probe::probe_io_uring;
 pub use recovery::RecoveryService;
 pub use replication::ReplicationOptions;
+pub use tier::TierOptions;

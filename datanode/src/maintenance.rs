@@ -4,7 +4,7 @@ use meridian_client::cluster::{Maintained, Maintenance};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
 use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
-use meridian_proto::{ChunkId, ColumnId, Refusal, wire};
+use meridian_proto::{ChunkId, ColumnId, Refusal, Ts, wire};
 
 use crate::request::ChunkRef;
 
@@ -31,17 +31,21 @@ impl Rewrite {
         Ok(Self { maintenance, chunk, order })
     }
 
-    /// Runs the rewrite on the shard. Returns when the manifest lists the new segments.
-    pub async fn run(self, shard: Shard) -> Result<Maintained, Refusal> {
+    /// Runs the rewrite on the shard. Returns when the manifest lists the new segments. A compression merges the commit
+    /// timestamps up to `floor` (R38).
+    pub async fn run(self, shard: Shard, floor: Ts) -> Result<Maintained, Refusal> {
         let ChunkRef { chunk, epoch } = self.chunk;
         let before = shard.chunk_sizes(chunk);
         let was_compressed = before.as_ref().is_some_and(|sizes| sizes.is_compressed);
         let has_new_rows = before.as_ref().is_some_and(|sizes| sizes.has_uncompressed_rows);
+        let is_due = match self.maintenance {
+            Maintenance::Compress => !was_compressed,
+            Maintenance::Recompress => was_compressed && has_new_rows,
+            Maintenance::Decompress | Maintenance::Tier => false,
+        };
         let changed = match (self.maintenance, self.order) {
-            (Maintenance::Compress, Some(order)) if !was_compressed => {
-                shard.compress(chunk, epoch, order).await? != CompressOutcome::AlreadyCompressed
-            }
-            (Maintenance::Recompress, Some(order)) if was_compressed && has_new_rows => {
+            (_, Some(order)) if is_due => {
+                shard.raise_floor(chunk, epoch, floor).await?;
                 shard.compress(chunk, epoch, order).await? != CompressOutcome::AlreadyCompressed
             }
             (Maintenance::Decompress, _) if was_compressed => {
@@ -66,6 +70,8 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
             has_uncompressed_rows: sizes.has_uncompressed_rows,
             bytes_before: sizes.bytes_before_compression.unwrap_or(0),
             bytes_after: sizes.compressed_bytes,
+            tiered_rows: sizes.tiered_rows,
+            tiered_bytes: sizes.tiered_bytes,
             filters: shard.filter_bytes(*chunk).into_iter().map(filter).collect(),
         });
         (*chunk, sizes.unwrap_or(wire::ChunkSizes { chunk: chunk.0, ..Default::default() }))
@@ -74,7 +80,7 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
 }
 
 /// The compression settings as positions in the table. Without segment-by columns, the space key separates the series.
-fn order_of(table: &Table, hypertable: &Hypertable) -> Option<CompressionOrder> {
+pub fn order_of(table: &Table, hypertable: &Hypertable) -> Option<CompressionOrder> {
     let settings = hypertable.compression.as_ref()?;
     let position = |column: ColumnId| table.schema.position_of(column);
     let segment_by: Vec<usize> = if settings.segment_by.is_empty() {
@@ -125,6 +131,7 @@ mod tests {
                 time_column: ColumnId(3),
                 chunk_interval_us: 1,
                 past_intervals: vec![],
+                past_slots: vec![],
                 integer_now: None,
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
                 declared: vec![],

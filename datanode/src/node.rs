@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
-use meridian_engine::{EngineError, Shard, ShardOptions};
+use meridian_engine::{EngineError, Objects, Shard, ShardOptions};
 use meridian_proto::command::Command;
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::replicas::LogEnd;
@@ -37,6 +37,7 @@ use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
 use crate::seen::{self, Seen};
 use crate::service::Service;
+use crate::tier::{Tier, TierOptions};
 use crate::watchdog::Watchdog;
 
 /// Timeout for one attempt to announce the new incarnation to meta. Attempts are repeated until one succeeds.
@@ -68,6 +69,8 @@ pub struct DataNodeOptions {
     pub memtable_bytes_max: Option<usize>,
     /// How long deleted rows are kept (R24); `None` for the engine's default.
     pub history: Option<Duration>,
+    /// Age from which compression merges commit timestamps, if the history is shorter (R38).
+    pub commit_history: Duration,
     /// Memory for a shard's deletions until their purge; `None` for the engine's default.
     pub deletion_bytes_max: Option<usize>,
     /// Age at which rows are flushed; `None` for the engine's default.
@@ -87,6 +90,7 @@ pub struct DataNodeOptions {
     /// Time without an answer after which a shard or the disk counts as hung.
     pub hung_after: Duration,
     pub replication: ReplicationOptions,
+    pub tier: Option<TierOptions>,
 }
 
 /// Why a data node did not start.
@@ -140,7 +144,11 @@ impl DataNode {
         probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
         let seen = seen::read(folder.path())?;
-        let (identity, (shards, log_end)) = begin(&folder, seen, &options).await?;
+        let tier = options.tier.clone().map(|tier| Tier::new(tier, options.cluster_id, &options.directory));
+        let (identity, (shards, log_end)) = begin(&folder, seen, &options, tier.as_ref()).await?;
+        if let Some(tier) = &tier {
+            tier.clear_cache().await;
+        }
         if options.shards != 0 && options.shards != identity.shards {
             warn!(wanted = options.shards, kept = identity.shards, "the folder keeps its number of shards");
         }
@@ -152,7 +160,7 @@ impl DataNode {
                 return Err(error);
             }
         };
-        let node = Self::assemble(options, identity, shards, folder, lineage, failures)?;
+        let node = Self::assemble(options, identity, shards, folder, lineage, failures, tier)?;
         info!(node = %identity.node, incarnation = %identity.incarnation, shards = identity.shards, %version, "serving");
         Ok(node)
     }
@@ -164,7 +172,9 @@ impl DataNode {
         folder: Folder,
         lineage: Lineage,
         failures: Failures,
+        tier: Option<Tier>,
     ) -> Result<Self, DataNodeError> {
+        let history = shard_options(&options, ShardId(0)).history;
         let DataNodeOptions { cluster, cluster_id, scan_bytes_max, directory, heartbeat, .. } = options;
         let Identity { node, incarnation, .. } = identity;
         let roles = Arc::new(ReplicaRoles::new(node, cluster.clone(), shards.clone()));
@@ -178,9 +188,19 @@ impl DataNode {
             Arc::clone(&roles),
             Arc::clone(&watchdog),
             options.replication,
+            directory.clone(),
         );
         let healer = Arc::clone(&replication.healer);
-        let service = Service::new(&identity, cluster.clone(), Arc::clone(&roles), healer, runtimes);
+        let commit_history = options.commit_history.max(history);
+        let service = Service::new(
+            &identity,
+            cluster.clone(),
+            Arc::clone(&roles),
+            healer,
+            runtimes,
+            tier.clone(),
+            commit_history,
+        );
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
         let reporter = Reporter {
@@ -202,7 +222,8 @@ impl DataNode {
         let has_peers = move || catalog.current().data_nodes().any(|other| other.id != node);
         let failed = failures.subscribe();
         let replicating = keep(&failures, "replication", Arc::clone(&replication).serve_writes());
-        let tasks = vec![
+        let tending = tier.map(|tier| keep(&failures, "care of the tier", service.clone().tend_tier(tier, history)));
+        let mut tasks = vec![
             keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
@@ -210,6 +231,7 @@ impl DataNode {
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];
+        tasks.extend(tending);
         let local = Arc::new(service.clone());
         Ok(Self {
             identity,
@@ -354,11 +376,16 @@ type Started = (Vec<ShardHandle<Shard>>, LogEnd);
 
 /// Opens the shards and counts the start. A new folder gets its identity first, since files without one could not be
 /// assigned to any node. A folder in use is counted last, so that a start that fails on its files leaves it unchanged.
-async fn begin(folder: &Folder, seen: Seen, options: &DataNodeOptions) -> Result<(Identity, Started), DataNodeError> {
+async fn begin(
+    folder: &Folder,
+    seen: Seen,
+    options: &DataNodeOptions,
+    tier: Option<&Tier>,
+) -> Result<(Identity, Started), DataNodeError> {
     let wanted = wanted_shards(options.shards);
     let Some(known) = folder.check(options.cluster_id, options.node)? else {
         let identity = folder.begin(options.cluster_id, options.node, wanted)?;
-        return Ok((identity, start_shards(options, identity.shards).await?));
+        return Ok((identity, start_shards(options, tier, identity.shards).await?));
     };
     let last_chunk = check_leader(&options.cluster, seen).await?;
     if let Err(lost) = folder.check_logs(known.shards)
@@ -366,7 +393,7 @@ async fn begin(folder: &Folder, seen: Seen, options: &DataNodeOptions) -> Result
     {
         return Err(lost.into());
     }
-    let (shards, log_end) = start_shards(options, known.shards).await?;
+    let (shards, log_end) = start_shards(options, tier, known.shards).await?;
     let counted = async {
         if seen == Seen::default() {
             check_chunks(&options.cluster, &shards, last_chunk).await?;
@@ -420,10 +447,11 @@ fn open_failure(error: EngineError) -> String {
     format!("{error}{remedy}")
 }
 
-async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Started, DataNodeError> {
+async fn start_shards(options: &DataNodeOptions, tier: Option<&Tier>, count: u16) -> Result<Started, DataNodeError> {
     let open_files_max = segments_open_max(raise_open_files(), count);
     let started = (0..count).map(|shard| {
-        let shard_options = ShardOptions { open_files_max, ..shard_options(options, ShardId(shard)) };
+        let objects = tier.map(|tier| Arc::new(tier.clone()) as Arc<dyn Objects>);
+        let shard_options = ShardOptions { open_files_max, objects, ..shard_options(options, ShardId(shard)) };
         async move {
             let open = move || async move { Shard::open(shard_options).await.map_err(open_failure) };
             let (handle, report) = start_shard(ShardId(shard), count, open).await.map_err(DataNodeError::Shard)?;

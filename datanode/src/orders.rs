@@ -2,8 +2,8 @@
 //! longer lists.
 
 use std::collections::HashMap;
-use std::io;
-use std::path::{Path, PathBuf};
+
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
-use nix::sys::statvfs::statvfs;
+
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,6 +22,7 @@ use tonic::Status;
 use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle};
+use crate::disk_figures::{DiskFigures, disk_figures};
 use crate::lineage::{Failures, check_member, check_member_later};
 use crate::readers::EarlierReaders;
 use crate::replica_roles::ReplicaRoles;
@@ -246,22 +247,6 @@ fn is_replaceable(view: &CatalogView, node: NodeId) -> bool {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct DiskFigures {
-    free_bytes: u64,
-    used_bytes: u64,
-}
-
-fn disk_figures(directory: &Path) -> io::Result<DiskFigures> {
-    let figures = statvfs(directory)?;
-    let block = figures.fragment_size();
-    Ok(DiskFigures {
-        // The space that a process without root rights can use.
-        free_bytes: figures.blocks_available().saturating_mul(block),
-        used_bytes: figures.blocks().saturating_sub(figures.blocks_free()).saturating_mul(block),
-    })
-}
-
 /// Deletes copies of chunks that the catalog no longer lists.
 pub struct Sweeper {
     pub node: NodeId,
@@ -354,17 +339,5 @@ impl Sweeper {
             info!(task = "chunk removal", %chunk, "removed a chunk that the catalog lists no more");
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disk_figures_are_read() {
-        let figures = disk_figures(Path::new("/")).unwrap();
-        assert!(figures.used_bytes > 0);
-        assert!(disk_figures(Path::new("/no/such/folder")).is_err());
     }
 }

@@ -243,6 +243,7 @@ fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanSt
         rows_returned: statistics.rows_returned,
         segments_scanned: statistics.segments_scanned,
         segments_pruned: statistics.segments_pruned,
+        segments_tiered: statistics.segments_tiered,
         row_groups_scanned: statistics.row_groups_scanned,
         row_groups_pruned: statistics.row_groups_pruned,
         row_groups_filtered: statistics.row_groups_filtered,

@@ -8,6 +8,8 @@
 
 mod throttle;
 
+mod rates;
+
 mod messages;
 mod peers;
 
@@ -20,6 +22,7 @@ mod scrub;
 
 mod service;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +39,7 @@ use self::links::Links;
 use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
 use crate::bridge::Lane;
+use crate::disk_figures::disk_figures;
 use crate::indexes;
 use crate::replica_roles::ReplicaRoles;
 use crate::watchdog::Watchdog;
@@ -47,15 +51,17 @@ pub use self::service::ReplicationService;
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicationOptions {
     /// Bytes a second of all copies that the node sends, and again of those that it receives; 0: no limit.
-    pub copy_rate: u64,
-    /// Bytes a second that the scrub reads; 0: no scrub.
-    pub scrub_rate: u64,
+    /// `None`: a rate that follows the disk.
+    pub copy_rate: Option<u64>,
+    /// Bytes a second that the scrub reads; 0: no scrub. `None`: a rate that follows the disk.
+    pub scrub_rate: Option<u64>,
     /// Pause between two passes of the scrub.
     pub scrub_pause: Duration,
 }
 
 pub struct Replication {
     options: ReplicationOptions,
+    directory: PathBuf,
     peers: Arc<Peers>,
     links: Links,
     proposals: Proposals,
@@ -71,12 +77,15 @@ impl Replication {
         roles: Arc<ReplicaRoles>,
         watchdog: Arc<Watchdog>,
         options: ReplicationOptions,
+        directory: PathBuf,
     ) -> Arc<Self> {
+        let copy_rate =
+            options.copy_rate.unwrap_or_else(|| rates::copy_rate(disk_figures(&directory).unwrap_or_default()));
         let peers = Arc::new(Peers::new(node, cluster_id, cluster, roles));
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
-        let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), options.copy_rate));
+        let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
         let links = Links::new(Arc::clone(&peers));
-        Arc::new(Self { options, peers, links, proposals: Proposals::new(watchdog), copies, healer })
+        Arc::new(Self { options, directory, peers, links, proposals: Proposals::new(watchdog), copies, healer })
     }
 
     pub fn service(&self) -> ReplicationServer<ReplicationService> {
@@ -104,7 +113,9 @@ impl Replication {
     /// for the disks.
     pub async fn repair(self: Arc<Self>) {
         let ReplicationOptions { scrub_rate, scrub_pause, .. } = self.options;
-        let scrub = scrub::scrub_for_ever(&self.peers, &self.healer, scrub_rate, scrub_pause);
+        let rate =
+            || scrub_rate.unwrap_or_else(|| rates::scrub_rate(disk_figures(&self.directory).unwrap_or_default()));
+        let scrub = scrub::scrub_for_ever(&self.peers, &self.healer, rate, scrub_pause);
         join4(self.copies.send_for_ever(), self.copies.send_for_ever(), self.healer.heal_for_ever(), scrub).await;
     }
 

@@ -256,6 +256,7 @@ impl TryFrom<wire::MaintainRequest> for MaintainCall {
             wire::MaintainAction::Compress => Maintenance::Compress,
             wire::MaintainAction::Recompress => Maintenance::Recompress,
             wire::MaintainAction::Decompress => Maintenance::Decompress,
+            wire::MaintainAction::Tier => Maintenance::Tier,
             wire::MaintainAction::Unspecified => return protocol(format!("maintenance {}", wire.action)),
         };
         Ok(Self { version: CatalogVersion(wire.catalog_version), chunk: chunk_ref(wire.chunk)?, maintenance })

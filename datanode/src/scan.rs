@@ -54,6 +54,8 @@ const PIECE_BYTES: usize = 512 << 10;
 /// Memory that a partial aggregate gets in any case. It suffices for some pieces before the aggregate must emit its
 /// groups early.
 const OPERATOR_BYTES_MIN: usize = 4 * PIECE_BYTES;
+/// Tiered chunks whose ends are fetched while an earlier one is read. A small chunk is two requests and little work.
+const CHUNKS_AHEAD: usize = 8;
 /// The error for a scan that is ended because its client does not read.
 const UNREAD: &str = "too many results of a shard wait for clients that do not read them";
 /// Most rows that are kept back and returned with the answer. A short result then wakes its receiver only once.
@@ -151,10 +153,14 @@ pub async fn begin_and_run(
 /// `Canceled` when the receiver is gone; `Memory` when too many results wait for clients that do not read.
 pub async fn run_scan(
     shard: Shard,
-    place: Place,
+    mut place: Place,
     work: ScanWork,
     results: flume::Sender<RecordBatch>,
 ) -> Result<Ran, Refusal> {
+    if work.chunks.iter().any(|chunk| shard.is_tiered(chunk.chunk)) {
+        place.move_to_tier().await?;
+    }
+
     // Each leaf and each operator has at most one request open.
     let (requests, asked) = flume::unbounded();
     let slots: BTreeSet<Slot> = work.cells.iter().map(|(_, slot)| *slot).collect();
@@ -375,7 +381,11 @@ impl LeafReader<'_> {
         let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
         let top = top_rows(&open.part.plan);
         let step = open.part.plan.downcast_ref::<SurveyExec>().map_or(1, |survey| survey.steps().row_groups);
-        for chunk in self.chunks_for(&open, &want, top.as_ref()) {
+        let chunks = self.chunks_for(&open, &want, top.as_ref());
+        for (at, chunk) in chunks.iter().copied().enumerate() {
+            // A top-N mostly ends within its first chunks.
+            let ahead = chunks.iter().take(at + 1 + CHUNKS_AHEAD).skip(if at == 0 { 0 } else { at + CHUNKS_AHEAD });
+            ahead.filter(|_| top.is_none()).for_each(|later| self.shard.prefetch(later.chunk));
             let mut bounds = bounds.clone();
             if let Some(top) = &top {
                 // The plan first processes the rows that it got. Then it knows a tighter bound.
@@ -638,6 +648,7 @@ fn combined(a: ScanStatistics, b: ScanStatistics, by: fn(u64, u64) -> u64) -> Sc
         rows_returned: by(a.rows_returned, b.rows_returned),
         segments_scanned: by(a.segments_scanned, b.segments_scanned),
         segments_pruned: by(a.segments_pruned, b.segments_pruned),
+        segments_tiered: by(a.segments_tiered, b.segments_tiered),
         row_groups_scanned: by(a.row_groups_scanned, b.row_groups_scanned),
         row_groups_pruned: by(a.row_groups_pruned, b.row_groups_pruned),
         row_groups_filtered: by(a.row_groups_filtered, b.row_groups_filtered),

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_client::cluster::{CatalogView, Cluster, Maintenance};
 use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo, WriteMode};
 use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;
+use meridian_proto::time_mark::NoMark;
 use meridian_proto::{
-    CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TransactionId, Ts, WIRE_VERSION, wire,
+    CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TimeUs, TransactionId, Ts, WIRE_VERSION, wire,
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -32,6 +33,7 @@ use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall, WriteCall,
 };
 use crate::seal::seal;
+use crate::tier::Tier;
 use crate::turns::Turns;
 use crate::usage::Usage;
 
@@ -43,7 +45,7 @@ const WRITE_ROOM_WAIT: Duration = Duration::from_secs(5);
 /// Longest time for which a read asks for the outcome of one transaction.
 const OUTCOME_WAIT: Duration = Duration::from_secs(5);
 const OUTCOME_PAUSE: Duration = Duration::from_millis(20);
-/// Longest wait for a shard's figures.
+/// Longest wait for a shard's figures, and for a mark.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The service, shared by all connections.
@@ -63,6 +65,11 @@ pub(crate) struct Inner {
     /// One permit per shard, since a shard rewrites one chunk at a time. Further rewrites wait here, where they take no
     /// place of a scan.
     rewrites: Vec<Semaphore>,
+    /// The same for rounds, which may wait for the store.
+    pub(crate) rounds: Vec<Semaphore>,
+    pub(crate) tier: Option<Tier>,
+    /// Age from which commit timestamps are merged.
+    commit_history: Duration,
     draining: AtomicBool,
     /// Renewals by gateways, and transactions that their holder does not know.
     pub(crate) renewals: Renewals,
@@ -81,11 +88,13 @@ impl Service {
         roles: Arc<ReplicaRoles>,
         healer: Arc<Healer>,
         runtimes: Vec<Arc<RuntimeEnv>>,
+        tier: Option<Tier>,
+        commit_history: Duration,
     ) -> Self {
         let Identity { cluster: cluster_id, node, incarnation, .. } = *identity;
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         let write_bytes = roles.shards().iter().map(|_| room()).collect();
-        let rewrites = roles.shards().iter().map(|_| Semaphore::new(1)).collect();
+        let [rewrites, rounds] = [(); 2].map(|()| roles.shards().iter().map(|_| Semaphore::new(1)).collect());
         let draining = AtomicBool::new(false);
         let (renewals, locks) = (Renewals::default(), Arc::clone(&roles.locks));
         let pending = PendingRowsStore::new(incarnation, roles.shards().len());
@@ -99,6 +108,9 @@ impl Service {
             runtimes,
             write_bytes,
             rewrites,
+            rounds,
+            tier,
+            commit_history,
             draining,
             renewals,
             locks,
@@ -257,12 +269,29 @@ impl Inner {
     /// Rewrites a chunk, in the lane for long requests.
     pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
-        let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &local.table)?;
-        let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
-        let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
-        self.admit()?;
-        let maintained = local.shard.call(Lane::Scan, |shard: Shard| rewrite.run(shard)).await?;
+        let maintained = if call.maintenance == Maintenance::Tier {
+            self.tier_chunk(&local).await?
+        } else {
+            let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &local.table)?;
+            let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
+            let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
+            self.admit()?;
+            let floor = self.commit_floor().await;
+            local.shard.call(Lane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
+        };
         Ok(wire::MaintainResponse { changed: maintained.changed, was_compressed: maintained.was_compressed })
+    }
+
+    /// A snapshot that is at least as old as the history of commits; 0 if the meta group tells none (R38).
+    pub(crate) async fn commit_floor(&self) -> Ts {
+        let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.commit_history);
+        let mark_at = |time| self.cluster.meta.mark_at(time, Instant::now() + STATUS_WAIT);
+        let mark = match mark_at(TimeUs(since_epoch.as_micros() as i64)).await {
+            // The time lies in a gap between two leaders.
+            Ok(Err(NoMark { earlier: Some(earlier), .. })) => mark_at(earlier).await,
+            mark => mark,
+        };
+        mark.ok().and_then(Result::ok).map_or(Ts(0), |mark| mark.snapshot)
     }
 
     pub(crate) async fn chunk_sizes(&self, call: ChunkSizesCall) -> Result<wire::ChunkSizesResponse, Refusal> {
@@ -443,6 +472,7 @@ fn wire_status(status: &ShardStatus) -> wire::ShardStatus {
         rows: status.rows,
         memtable_bytes: status.memtable_bytes,
         segment_bytes: status.segment_bytes,
+        tiered_bytes: status.tiered_bytes,
         wal_bytes: status.wal_bytes,
         footer_bytes: status.footer_bytes,
         page_cache_bytes: status.page_cache.bytes,

@@ -64,6 +64,8 @@ pub struct Lab {
     keys: Vec<String>,
     /// The folder of the backups, if the run takes any.
     store: Option<PathBuf>,
+    /// Whether the store is the tier too. It is in a life, on a release that has a tier.
+    has_tier: bool,
     roster: Roster,
     binary: PathBuf,
     logs: PathBuf,
@@ -114,6 +116,8 @@ impl Lab {
     ) -> Result<Self, Error> {
         let folder = TempDir::with_prefix("meridian-jepsen-")?;
         let store = create_store(settings, binary, folder.path())?;
+        let tier_keys = store.iter().filter(|_| settings.is_life()).map(|store| store_key("tier", store)).collect();
+        let has_tier = !known_keys(binary, tier_keys)?.is_empty();
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
@@ -124,6 +128,7 @@ impl Lab {
             settings: settings.clone(),
             keys: [known_keys(binary, workload_keys)?, settings.set.clone()].concat(),
             store,
+            has_tier,
             roster: Roster::default(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
@@ -163,6 +168,10 @@ impl Lab {
 
     pub fn store(&self) -> Option<&Path> {
         self.store.as_deref()
+    }
+
+    pub fn has_tier(&self) -> bool {
+        self.has_tier
     }
 
     /// The leader of the meta group.
@@ -365,6 +374,8 @@ impl Lab {
         }
         let purpose = if node.is_removed { "restore" } else { "backup" };
         command.args(self.store().map(|store| format!("--set={}", store_key(purpose, store))));
+        let tier = self.store().filter(|_| self.has_tier && !node.is_removed);
+        command.args(tier.map(|store| format!("--set={}", store_key("tier", store))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
         command.arg(format!("--shards={SHARDS}"));
         self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;

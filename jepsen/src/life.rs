@@ -64,7 +64,7 @@ impl Life {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();
-        for (name, statement) in schema::policies(lab.store().is_some()) {
+        for (name, statement) in schema::policies(lab.store().is_some(), lab.has_tier()) {
             let job = timeout(PATIENCE, calls::query(&session, &statement)).await??.concat().concat();
             // By default, a policy that a fault has hit waits for minutes.
             let retry = format!("SELECT alter_job({job}, retry_period => INTERVAL '1 second')");
@@ -76,6 +76,9 @@ impl Life {
         if lab.store().is_some() {
             tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);
+        }
+        if lab.has_tier() {
+            tasks.require_tier();
         }
         Ok(Self {
             application,

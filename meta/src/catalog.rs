@@ -27,6 +27,7 @@ mod recovery;
 mod replicas;
 mod roles;
 mod settings;
+mod slots;
 #[cfg(test)]
 mod tests;
 mod templates;
@@ -62,11 +63,12 @@ pub(crate) use time_marks::TimeMarks;
 
 /// Largest catalog that debug builds validate after every command.
 const VALIDATED_CHUNKS_MAX: usize = 10_000;
+const VALIDATED_TABLES_MAX: usize = 200;
 
 /// The result of a command.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// The catalog's state. Clones share its objects, and whole maps of chunks.
+/// The catalog's state. Clones share its objects, and the maps that grow with its tables and chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     version: CatalogVersion,
@@ -75,10 +77,10 @@ pub struct Catalog {
     scope: DatabaseId,
     /// Empty as long as they are those that a cluster begins with.
     databases: Databases,
-    tables: BTreeMap<TableId, Arc<Table>>,
+    tables: OrdMap<TableId, Arc<Table>>,
     /// Tables by database, SQL schema and name.
-    names: BTreeMap<(DatabaseId, String, String), TableId>,
-    groups: BTreeMap<GroupId, Arc<PlacementGroup>>,
+    names: OrdMap<(DatabaseId, String, String), TableId>,
+    groups: OrdMap<GroupId, Arc<PlacementGroup>>,
     chunks: OrdMap<ChunkId, Arc<Chunk>>,
     cells: OrdMap<Cell, ChunkId>,
     /// Dropped chunks. Other nodes may still ask for their decisions (R14).
@@ -90,12 +92,12 @@ pub struct Catalog {
     marks: BTreeMap<NodeId, StartMark>,
     settings: BTreeMap<String, String>,
     /// Sequences, views and schemas, by oid.
-    objects: BTreeMap<u32, Arc<Object>>,
+    objects: OrdMap<u32, Arc<Object>>,
     /// Without the bootstrap role as long as nobody has changed it, and without PostgreSQL's predefined ones.
     roles: BTreeMap<RoleId, Arc<Role>>,
     /// Owners and grants by the object's oid; absent while they are the initial ones.
-    access: BTreeMap<u32, Arc<Access>>,
-    jobs: BTreeMap<JobId, Arc<Job>>,
+    access: OrdMap<u32, Arc<Access>>,
+    jobs: OrdMap<JobId, Arc<Job>>,
     workspaces: BTreeMap<u32, Arc<Workspace>>,
     comments: BTreeMap<(u32, ColumnId), Arc<Comment>>,
     /// Upper end of the timestamps that may have been given out.
@@ -157,7 +159,7 @@ impl Catalog {
             self.note_alterations(&definitions);
         }
         self.changed.extend(changed_before);
-        if self.chunks.len() <= VALIDATED_CHUNKS_MAX {
+        if self.chunks.len() <= VALIDATED_CHUNKS_MAX && self.tables.len() <= VALIDATED_TABLES_MAX {
             debug_assert_eq!(self.validate(), Ok(()));
         }
         outcome
@@ -318,6 +320,11 @@ impl Catalog {
     #[must_use]
     pub fn gave_node_id(&self, id: NodeId) -> bool {
         id.0 > 0 && id.0 <= self.counters.node
+    }
+
+    #[must_use]
+    pub fn chunk_count(&self) -> usize {
+        self.chunks.len()
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {

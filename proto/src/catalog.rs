@@ -32,6 +32,7 @@ pub struct Table {
     pub name: String,
     pub schema: TableSchema,
     pub kind: TableKind,
+    /// The group of new times; see [`Self::group_at`].
     pub group: GroupId,
     /// Wanted number of copies of each chunk.
     pub replication_factor: u16,
@@ -66,6 +67,8 @@ pub struct Hypertable {
     pub integer_now: Option<String>,
     /// Hash dimensions, in order.
     pub space: Vec<SpaceDimension>,
+    /// The slots of times that had chunks when their number was changed, in the order of time (R41).
+    pub past_slots: Vec<PastSlots>,
     /// Dimensions as `add_dimension` and `set_number_partitions` declared them. Views and dumps show these, but only
     /// `time_column` and `space` decide a row's chunk.
     pub declared: Vec<Dimension>,
@@ -79,6 +82,15 @@ pub struct PastInterval {
     /// End of the last chunk that could have this width.
     pub before: TimeUs,
     pub chunk_interval_us: i64,
+}
+
+/// The slots of the chunks that start within a range of times.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastSlots {
+    pub range: TimeRange,
+    pub group: GroupId,
+    /// Number of cells of each space dimension.
+    pub cells: Vec<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -414,6 +426,43 @@ impl Table {
         self.hypertable().map_or_else(Vec::new, |h| h.space.iter().map(|d| d.cells).collect())
     }
 
+    /// Like [`Self::space_cells`], for the chunks that start at this time.
+    #[must_use]
+    pub fn space_cells_at(&self, start: TimeUs) -> Vec<u32> {
+        self.past_slots_at(start).map_or_else(|| self.space_cells(), |past| past.cells.clone())
+    }
+
+    /// The group of the chunks that start at this time.
+    #[must_use]
+    pub fn group_at(&self, start: TimeUs) -> GroupId {
+        self.past_slots_at(start).map_or(self.group, |past| past.group)
+    }
+
+    /// The groups of all times, that of new ones first. A group may be repeated.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        std::iter::once(self.group).chain(self.past_slots().iter().map(|past| past.group))
+    }
+
+    #[must_use]
+    pub fn past_slots(&self) -> &[PastSlots] {
+        self.hypertable().map_or(&[], |hypertable| &hypertable.past_slots)
+    }
+
+    /// The slots of the chunks that start at this time; `None` for the present ones.
+    #[must_use]
+    pub fn past_slots_at(&self, start: TimeUs) -> Option<&PastSlots> {
+        let begun = self.past_slots().partition_point(|past| past.range.start <= start);
+        self.past_slots()[..begun].last().filter(|past| start < past.range.end || past.range.end == TimeUs::INFINITY)
+    }
+
+    /// Replaces each of the table's groups.
+    pub fn map_groups(&mut self, map: impl Fn(GroupId) -> GroupId) {
+        self.group = map(self.group);
+        if let TableKind::Hypertable(hypertable) = &mut self.kind {
+            hypertable.past_slots.iter_mut().for_each(|past| past.group = map(past.group));
+        }
+    }
+
     /// The time range of the chunk that contains `time`.
     #[must_use]
     pub fn chunk_range(&self, time: TimeUs) -> TimeRange {
@@ -488,6 +537,7 @@ mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: 7,
             past_intervals,
+            past_slots: vec![],
             integer_now: None,
             space: vec![],
             declared: vec![],

@@ -237,6 +237,8 @@ pub enum DimensionChange {
     IntegerNow(String),
     /// All hash dimensions, as in [`CreateHypertable`].
     Space(Vec<(String, Option<u32>)>),
+    /// The same dimensions with other numbers of cells, for the times that have no chunk yet (R41).
+    Slots(Vec<(String, Option<u32>)>),
     /// New or changed declarations. Slots and chunks stay as they are.
     Declare(Vec<Dimension>),
 }

@@ -177,7 +177,7 @@ impl Store {
         self.delete(&path_in(cluster, DESCRIPTORS, number)).await
     }
 
-    async fn delete(&self, path: &Path) -> Result<(), Refusal> {
+    pub(crate) async fn delete(&self, path: &Path) -> Result<(), Refusal> {
         match self.request("delete", path, self.objects.delete(path)).await {
             Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
             _ => Ok(()),

@@ -1,8 +1,8 @@
-//! The store of backups: a shared folder or a prefix on S3. Only this crate imports `object_store`.
+//! A store of backups or of the tier: a shared folder or a prefix on S3. Only this crate imports `object_store`.
 //!
 //! A `location` says where a `store` is. `objects` never change, and are checked against their SHA-256 when they are
 //! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes
-//! the objects that no backup names. docs/format/backup.md describes the bytes.
+//! the objects that no backup names. docs/format/backup.md describes the bytes. `tier` has the segments of old chunks.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -13,6 +13,8 @@ mod objects;
 mod backups;
 mod verify;
 mod collector;
+
+mod tier;
 #[cfg(test)]
 mod tests;
 
@@ -21,4 +23,5 @@ pub use collector::{Garbage, Retention};
 pub use location::{Credentials, Location, Locations, S3Options, Url};
 pub use objects::{Download, Inventory, Upload};
 pub use store::Store;
+pub use tier::TierObject;
 pub use verify::Depth;

@@ -55,8 +55,12 @@ impl Store {
         let mut name = vec![0; NAME_BYTES];
         SystemRandom::new().fill(&mut name).map_err(|_| failure(IO_ERROR, "no random numbers".to_owned()))?;
         let object = StoredObject { number, name, ..StoredObject::default() };
-        let (store, path, digest) = (self.clone(), path_of(cluster, &object), Context::new(&SHA256));
-        Ok(Upload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None })
+        Ok(self.upload_to(path_of(cluster, &object), object))
+    }
+
+    pub(crate) fn upload_to(&self, path: Path, object: StoredObject) -> Upload {
+        let (store, digest) = (self.clone(), Context::new(&SHA256));
+        Upload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
     }
 
     pub async fn write(&self, cluster: ClusterId, number: u64, bytes: Bytes) -> Result<StoredObject, Refusal> {

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::wire::SealState;
 use meridian_proto::wire::data_node_client::DataNodeClient;
@@ -62,6 +63,43 @@ impl Cluster {
         }
         let mut client = self.data_node(node).map_err(SendError::unsent)?;
         self.in_time(node, deadline, client.write(request)).await
+    }
+
+    pub(super) async fn write_many(
+        &self,
+        node: NodeId,
+        request: wire::WriteManyRequest,
+        deadline: Instant,
+    ) -> Result<wire::WriteManyResponse, SendError> {
+        if let Some(local) = self.local(node) {
+            return self.in_time_here(node, deadline, local.write_many(request).map(Ok)).await;
+        }
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.write_many(request)).await
+    }
+
+    pub(super) async fn resolve_many(
+        &self,
+        node: NodeId,
+        request: wire::ResolveManyRequest,
+        deadline: Instant,
+    ) -> Result<wire::ResolveManyResponse, SendError> {
+        if let Some(local) = self.local(node) {
+            return self.in_time_here(node, deadline, local.resolve_many(request).map(Ok)).await;
+        }
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.resolve_many(request)).await
+    }
+
+    /// Refused unless the node finds the objects in its tier (R39).
+    pub async fn find_objects(
+        &self,
+        node: NodeId,
+        request: wire::FindObjectsRequest,
+        deadline: Instant,
+    ) -> Result<(), SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.find_objects(request)).await.map(drop)
     }
 
     pub async fn decide(

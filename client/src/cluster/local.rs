@@ -14,6 +14,10 @@ use meridian_proto::{CatalogVersion, Refusal, Ts, wire};
 pub trait LocalDataNode: Send + Sync {
     async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal>;
 
+    async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse;
+
+    async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse;
+
     async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal>;
 
     async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Refusal>;

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
-use meridian_proto::catalog::{Cell, Table};
+use meridian_proto::catalog::{Cell, SpaceDimension, Table};
 use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{Refusal, Slot, TimeUs};
+use meridian_proto::{Refusal, Slot, TimeRange, TimeUs};
 
 /// Rows of one cell, in their order within the batch.
 #[derive(Debug)]
@@ -29,43 +29,56 @@ pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusa
     };
     let time_position = position(table, hypertable.time_column)?;
     let times = times(batch.column(time_position).as_ref(), &table.schema.columns[time_position].name)?;
-    let slots = slots(table, batch)?;
+    let hashes = hashes(table, batch)?;
     let mut parts = Parts::default();
     for (row, time) in times.into_iter().enumerate() {
-        let slot = slots.as_ref().map_or(Slot(0), |slots| slots[row]);
-        parts.add(row as u32, slot, time, table);
+        parts.add(row as u32, hashes.iter().map(|column| column[row]), time, table);
     }
     parts.take(table, batch)
 }
 
-/// Row numbers by cell. Rows mostly come in time order, so the last cell of each slot is tried first.
+/// Row numbers by cell. Rows mostly come in time order, so the interval of the last row is tried first.
 #[derive(Default)]
 struct Parts {
-    cells: Vec<(Slot, meridian_proto::TimeRange, Vec<u32>)>,
-    by_start: HashMap<(Slot, TimeUs), usize>,
-    last_of_slot: HashMap<Slot, usize>,
+    cells: Vec<(Slot, TimeRange, Vec<u32>)>,
+    intervals: Vec<Interval>,
+    by_start: HashMap<TimeUs, usize>,
+    last: usize,
+}
+
+/// A chunk interval that has rows. Its time decides its slots (R41).
+struct Interval {
+    range: TimeRange,
+    space_cells: Vec<u32>,
+    /// Positions in [`Parts::cells`].
+    by_slot: HashMap<Slot, usize>,
 }
 
 impl Parts {
-    fn add(&mut self, row: u32, slot: Slot, time: TimeUs, table: &Table) {
-        if let Some(&last) = self.last_of_slot.get(&slot)
-            && self.cells[last].1.contains(time)
-        {
-            self.cells[last].2.push(row);
-            return;
+    fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {
+        if !self.intervals.get(self.last).is_some_and(|last| last.range.contains(time)) {
+            let range = table.chunk_range(time);
+            self.last = *self.by_start.entry(range.start).or_insert_with(|| {
+                self.intervals.push(Interval {
+                    range,
+                    space_cells: table.space_cells_at(range.start),
+                    by_slot: HashMap::new(),
+                });
+                self.intervals.len() - 1
+            });
         }
-        let range = table.chunk_range(time);
-        let index = *self.by_start.entry((slot, range.start)).or_insert_with(|| {
-            self.cells.push((slot, range, Vec::new()));
+        let interval = &mut self.intervals[self.last];
+        let slot = slot_of(hashes, &interval.space_cells);
+        let index = *interval.by_slot.entry(slot).or_insert_with(|| {
+            self.cells.push((slot, interval.range, Vec::new()));
             self.cells.len() - 1
         });
         self.cells[index].2.push(row);
-        self.last_of_slot.insert(slot, index);
     }
 
     fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
         let whole = self.cells.len() == 1;
-        let part = |(slot, range, rows): (Slot, meridian_proto::TimeRange, Vec<u32>)| {
+        let part = |(slot, range, rows): (Slot, TimeRange, Vec<u32>)| {
             let cell = Cell { table: table.id, slot, start: range.start };
             let rows = if whole { Ok(batch.clone()) } else { take_record_batch(batch, &UInt32Array::from(rows)) };
             rows.map(|rows| CellRows { cell, rows }).map_err(|error| Refusal::Protocol(error.to_string()))
@@ -81,19 +94,14 @@ fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Re
         .ok_or_else(|| Refusal::Protocol(format!("table {} has no column {column}", table.name)))
 }
 
-fn slots(table: &Table, batch: &RecordBatch) -> Result<Option<Vec<Slot>>, Refusal> {
-    let Some(hypertable) = table.hypertable().filter(|hypertable| !hypertable.space.is_empty()) else {
-        return Ok(None);
-    };
-    let cells = table.space_cells();
-    let mut hashes = Vec::with_capacity(cells.len());
-    for dimension in &hypertable.space {
+/// The hashes of each space dimension.
+fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<Vec<u64>>, Refusal> {
+    let of = |dimension: &SpaceDimension| {
         let position = position(table, dimension.column)?;
         let column = hash_array(batch.column(position).as_ref(), &table.schema.columns[position].sql_type);
-        hashes.push(column.ok_or_else(|| Refusal::Protocol("a space key of a type without hash".to_owned()))?);
-    }
-    let slot = |row: usize| slot_of(hashes.iter().map(|column| column[row]), &cells);
-    Ok(Some((0..batch.num_rows()).map(slot).collect()))
+        column.ok_or_else(|| Refusal::Protocol("a space key of a type without hash".to_owned()))
+    };
+    table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space).map(of).collect()
 }
 
 /// Values of a time column as [`TimeUs`].
@@ -160,6 +168,7 @@ mod tests {
                 time_column: ColumnId(1),
                 chunk_interval_us: 10,
                 past_intervals: vec![],
+                past_slots: vec![],
                 integer_now: None,
                 space,
                 declared: vec![],

@@ -74,7 +74,7 @@ impl Subject {
         let is_allowed = match (self.holder, call.split_once('/')) {
             (holder, Some(("Replication", _))) => holder.may_be(NodeRole::Data),
             (Holder::All | Holder::Access, _)
-            | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage")))
+            | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage" | "Past")))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
             (Holder::Client, Some(("Meta", "Status" | "Lineage" | "InitCluster" | "Leave" | "Propose")))
             | (Holder::Client, Some(("Recovery" | "Founder", _) | ("Usage", "ReadUsage"))) => {

@@ -2,6 +2,8 @@
 //! identity, so that each is applied once (R10). Then the holder is asked for the decision (R11), and the participants
 //! are told.
 
+mod bundles;
+
 mod change;
 mod locks;
 
@@ -58,6 +60,9 @@ const IN_FLIGHT_KIB: usize = 32 << 10;
 /// the queues of their shards.
 const PIECES_MAX: usize = 128;
 
+/// The end of a piece: its chunk, and the chunk's `max_read` or the refusal.
+type Staged = (ChunkId, Result<Ts, Refusal>);
+
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
 pub struct Transactions {
@@ -106,7 +111,7 @@ pub struct Transaction {
     inner: Arc<Inner>,
     id: TransactionId,
     core: Coordinator,
-    pieces: JoinSet<(ChunkId, Result<wire::WriteResponse, Refusal>)>,
+    pieces: JoinSet<Vec<Staged>>,
     in_flight: Arc<Semaphore>,
     /// Whether a piece was sent after its statement was answered.
     has_late: bool,
@@ -239,10 +244,8 @@ impl Transaction {
         let rows = batch.num_rows() as u64;
         if rows > 0 {
             self.core.note_snapshot(stamp.snapshot);
-            for (chunk, part) in self.inner.locate(table, &batch, stamp.version).await? {
-                let piece = self.core.stage(chunk);
-                self.start_piece(piece, part.rows, None, table.schema.version, stamp).await?;
-            }
+            let parts = self.inner.locate(table, &batch, stamp.version).await?;
+            self.start_pieces(parts, table.schema.version, stamp).await?;
             self.collect_finished()?;
         }
         Ok(rows)
@@ -273,10 +276,7 @@ impl Transaction {
             request.has_locks = self.has_locks_in(chunk);
             return self.send_in_one_phase(chunk, request).await.map(|()| rows);
         }
-        for (chunk, part) in parts {
-            let piece = self.core.stage(chunk);
-            self.start_piece(piece, part.rows, None, table.schema.version, stamp).await?;
-        }
+        self.start_pieces(parts, table.schema.version, stamp).await?;
         self.start_traces().await?;
         self.settle().await?;
         Ok(rows)
@@ -399,7 +399,7 @@ impl Transaction {
             // A piece may delete the rows of an earlier one without reading them.
             self.inner.cluster.late.wait(self.id, |chunk| chunk == piece.chunk).await?;
         }
-        let permit = self.room_for(&rows).await?;
+        let permit = self.room_for(rows.get_array_memory_size()).await?;
         self.note_piece(piece, stamp);
         let (inner, id, has_locks) = (Arc::clone(&self.inner), self.id, self.has_locks_in(piece.chunk));
         self.pieces.spawn(async move {
@@ -413,7 +413,7 @@ impl Transaction {
                 Err(refusal) => Err(refusal),
             };
             drop(permit);
-            (piece.chunk, response)
+            vec![(piece.chunk, response.map(|response| Ts(response.max_read)))]
         });
         Ok(())
     }
@@ -426,8 +426,8 @@ impl Transaction {
         }
     }
 
-    async fn room_for(&self, rows: &RecordBatch) -> Result<OwnedSemaphorePermit, Refusal> {
-        let kib = (rows.get_array_memory_size() >> 10).clamp(IN_FLIGHT_KIB / PIECES_MAX, IN_FLIGHT_KIB);
+    async fn room_for(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+        let kib = (bytes >> 10).clamp(IN_FLIGHT_KIB / PIECES_MAX, IN_FLIGHT_KIB);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(kib as u32).await;
         permit.map_err(|_| Refusal::Unavailable("the transaction is over".to_owned()))
     }
@@ -439,18 +439,22 @@ impl Transaction {
         self.check_failed()
     }
 
-    fn note(&mut self, joined: Result<(ChunkId, Result<wire::WriteResponse, Refusal>), tokio::task::JoinError>) {
-        let refusal = match joined {
-            Ok((_, Ok(response))) => return self.core.staged(Ts(response.max_read)),
-            Ok((chunk, Err(refusal))) => {
-                if is_surely_not_there(&refusal) {
-                    self.core.refused(chunk);
+    fn note(&mut self, joined: Result<Vec<Staged>, tokio::task::JoinError>) {
+        let ends = joined.unwrap_or_else(|error| {
+            self.failed.get_or_insert(Refusal::Unavailable(error.to_string()));
+            Vec::new()
+        });
+        for (chunk, end) in ends {
+            match end {
+                Ok(max_read) => self.core.staged(max_read),
+                Err(refusal) => {
+                    if is_surely_not_there(&refusal) {
+                        self.core.refused(chunk);
+                    }
+                    self.failed.get_or_insert(refusal);
                 }
-                refusal
             }
-            Err(error) => Refusal::Unavailable(error.to_string()),
-        };
-        self.failed.get_or_insert(refusal);
+        }
     }
 
     /// Fails if the holder has aborted the transaction (R13). A holder that does not answer proves nothing.
@@ -583,13 +587,22 @@ impl Inner {
 
     /// Sends a piece until it is applied. All attempts carry the same identity, so it is applied once (R10).
     async fn send_piece(&self, piece: Piece, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
+        self.send_piece_with(Patience::statement(), piece, request).await
+    }
+
+    async fn send_piece_with(
+        &self,
+        patience: Patience,
+        piece: Piece,
+        request: wire::WriteRequest,
+    ) -> Result<wire::WriteResponse, Refusal> {
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
             request.catalog_version = request.catalog_version.max(route.version.0);
             async move { self.cluster.write(route.node, request, deadline).await }
         };
-        let result = self.until(piece.chunk, Patience::statement(), attempt).await;
+        let result = self.until(piece.chunk, patience, attempt).await;
         result.map_err(|error| match piece.holder {
             // R25: a piece in one phase may have been applied.
             None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
@@ -632,13 +645,7 @@ impl Inner {
 
     async fn resolve(&self, id: TransactionId, chunk: ChunkId, commit: Ts) -> Result<(), SendError> {
         let attempt = |route: Route, deadline| {
-            let request = wire::ResolveRequest {
-                wire_version: WIRE_VERSION,
-                catalog_version: route.version.0,
-                chunk: Some(route.chunk),
-                transaction: Some(wire_transaction(id)),
-                commit: commit.0,
-            };
+            let request = resolve_request(id, route, commit);
             async move { self.cluster.resolve(route.node, request, deadline).await }
         };
         self.until(chunk, Patience::background(), attempt).await.map(|_| ())
@@ -759,6 +766,16 @@ fn is_surely_not_there(refusal: &Refusal) -> bool {
             | Refusal::DiskFull(_)
             | Refusal::Statement { .. }
     )
+}
+
+fn resolve_request(id: TransactionId, route: Route, commit: Ts) -> wire::ResolveRequest {
+    wire::ResolveRequest {
+        wire_version: WIRE_VERSION,
+        catalog_version: route.version.0,
+        chunk: Some(route.chunk),
+        transaction: Some(wire_transaction(id)),
+        commit: commit.0,
+    }
 }
 
 fn wire_transaction(id: TransactionId) -> wire::Transaction {

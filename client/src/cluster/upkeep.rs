@@ -27,6 +27,8 @@ pub enum Maintenance {
     /// Compresses the rows that a compressed chunk has received since.
     Recompress,
     Decompress,
+    /// Moves the rows to the tier.
+    Tier,
 }
 
 /// The result of a maintenance operation.
@@ -34,6 +36,7 @@ pub enum Maintenance {
 pub struct Maintained {
     /// Whether there was anything to do.
     pub changed: bool,
+    /// For [`Maintenance::Tier`], whether the chunk was tiered.
     pub was_compressed: bool,
 }
 
@@ -42,6 +45,7 @@ pub struct Maintained {
 pub struct ChunkSizes {
     /// Rows in segments and in memory.
     pub rows: u64,
+    /// Bytes on the node, without those in the tier.
     pub bytes: u64,
     pub segments: u64,
     pub is_compressed: bool,
@@ -52,6 +56,9 @@ pub struct ChunkSizes {
     pub bytes_after: u64,
     /// The part of `bytes` that the filters of each indexed column take.
     pub filter_bytes: BTreeMap<ColumnId, u64>,
+    /// The part of `rows` that lies in the tier, and its size.
+    pub tiered_rows: u64,
+    pub tiered_bytes: u64,
 }
 
 impl ChunkSizes {
@@ -67,6 +74,7 @@ impl From<Maintenance> for wire::MaintainAction {
             Maintenance::Compress => Self::Compress,
             Maintenance::Recompress => Self::Recompress,
             Maintenance::Decompress => Self::Decompress,
+            Maintenance::Tier => Self::Tier,
         }
     }
 }
@@ -81,6 +89,8 @@ impl From<wire::ChunkSizes> for ChunkSizes {
             has_uncompressed_rows: wire.has_uncompressed_rows,
             bytes_before: wire.bytes_before,
             bytes_after: wire.bytes_after,
+            tiered_rows: wire.tiered_rows,
+            tiered_bytes: wire.tiered_bytes,
             filter_bytes: wire.filters.iter().map(|of| (ColumnId(of.column as u16), of.bytes)).collect(),
         }
     }

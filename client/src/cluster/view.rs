@@ -5,6 +5,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::ordmap::DiffItem;
@@ -20,8 +21,8 @@ use meridian_proto::role::{Access, BOOTSTRAP, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, StartMark,
-    TableId, era,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, Slot, StartMark,
+    TableId, TimeUs, era,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,7 @@ pub struct CatalogView {
     /// one path of their trees.
     chunks: OrdMap<Cell, Arc<Chunk>>,
     chunks_by_id: OrdMap<ChunkId, Arc<Chunk>>,
+    chunk_counts: OrdMap<TableId, usize>,
     copies: OrdSet<(NodeId, ChunkId)>,
     /// Dropped chunks. They are asked only for their decisions (R14).
     dropping: OrdMap<ChunkId, Arc<Chunk>>,
@@ -173,9 +175,26 @@ impl CatalogView {
 
     /// A table's chunks by slot and start.
     pub fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Arc<Chunk>> {
-        let first = Cell { table, slot: 0.into(), start: meridian_proto::TimeUs::NEG_INFINITY };
+        let first = Cell { table, slot: 0.into(), start: TimeUs::NEG_INFINITY };
         let is_shown = self.shows_table(table);
         self.chunks.range(first..).take_while(move |(cell, _)| is_shown && cell.table == table).map(|(_, chunk)| chunk)
+    }
+
+    /// The chunks of a slot that start within a range of times, by start.
+    pub fn chunks_within(
+        &self,
+        table: TableId,
+        slot: Slot,
+        starts: RangeInclusive<TimeUs>,
+    ) -> impl Iterator<Item = &Arc<Chunk>> {
+        let is_shown = self.shows_table(table) && !starts.is_empty();
+        let cells = Cell { table, slot, start: *starts.start() }..=Cell { table, slot, start: *starts.end() };
+        is_shown.then(|| self.chunks.range(cells)).into_iter().flatten().map(|(_, chunk)| chunk)
+    }
+
+    #[must_use]
+    pub fn chunk_count(&self, table: TableId) -> usize {
+        self.chunk_counts.get(&table).copied().filter(|_| self.shows_table(table)).unwrap_or(0)
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
@@ -315,7 +334,7 @@ impl CatalogView {
     #[must_use]
     pub fn shard_on(&self, chunk: &Chunk, node: NodeId) -> Option<ShardId> {
         let shards = self.node(node)?.shards;
-        let group = self.table(chunk.table)?.group;
+        let group = self.table(chunk.table)?.group_at(chunk.range.start);
         let origin = self.group(group).map_or(group, |group| group.origin);
         (shards > 0).then(|| shard_of(origin, chunk.slot, chunk.shard_turn, shards))
     }
@@ -354,6 +373,7 @@ impl CatalogView {
             groups,
             chunks: _,
             chunks_by_id,
+            chunk_counts: _,
             copies: _,
             dropping,
             nodes,
@@ -394,6 +414,13 @@ impl CatalogView {
         delta
     }
 
+    fn count_chunk(&mut self, table: TableId, by: isize) {
+        match self.chunk_counts.get(&table).unwrap_or(&0).saturating_add_signed(by) {
+            0 => self.chunk_counts.remove(&table),
+            count => self.chunk_counts.insert(table, count),
+        };
+    }
+
     fn remove(&mut self, key: &CatalogObjectKey) {
         match key {
             CatalogObjectKey::Table(id) => {
@@ -411,6 +438,7 @@ impl CatalogView {
             CatalogObjectKey::Chunk(id) => {
                 if let Some(chunk) = self.chunks_by_id.remove(id) {
                     self.chunks.remove(&cell_of(&chunk));
+                    self.count_chunk(chunk.table, -1);
                     for node in chunk.nodes() {
                         self.copies.remove(&(node, *id));
                     }
@@ -465,6 +493,7 @@ impl CatalogView {
                 self.copies.extend(chunk.nodes().map(|node| (node, chunk.id)));
                 self.chunks_by_id.insert(chunk.id, Arc::clone(&shared));
                 self.chunks.insert(cell_of(chunk), shared);
+                self.count_chunk(chunk.table, 1);
             }
             CatalogObject::Node(node) => {
                 Arc::make_mut(&mut self.nodes).insert(node.id, Arc::new(node.clone()));

@@ -7,12 +7,14 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
 use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ColumnId, CommandId, Lsn, TransactionId, Ts};
+use meridian_proto::{ColumnId, CommandId, Lsn, ProducerId, Sequence, TransactionId, Ts};
+use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::deletion::{Candidate, Candidates, DeletedRows, Deletion, Origin};
 
@@ -49,6 +51,21 @@ pub struct Matching {
     pub singly: Vec<Listed>,
     /// Whether there are others, which [`DeletionList::hits_by_row`] finds.
     pub is_by_row: bool,
+}
+
+/// A listed deletion as manifests and tier records store it.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct DeletionV3 {
+    pub lsn: u64,
+    /// Producer and sequence.
+    pub transaction: (u64, u64),
+    pub command: u32,
+    pub snapshot: u64,
+    /// Absent while the transaction is undecided.
+    pub commit: Option<u64>,
+    pub time: Option<(i64, i64)>,
+    /// Absent: all rows of the time range.
+    pub hashes: Option<Vec<u128>>,
 }
 
 impl DeletionList {
@@ -215,6 +232,27 @@ impl FromIterator<Listed> for DeletionList {
         let mut list = Self::default();
         deletions.into_iter().for_each(|listed| list.push(listed));
         list
+    }
+}
+
+impl DeletionV3 {
+    pub(crate) fn of((lsn, deletion): &Listed) -> Self {
+        Self {
+            lsn: lsn.0,
+            transaction: (deletion.transaction.producer.0, deletion.transaction.sequence.0),
+            command: deletion.command.0,
+            snapshot: deletion.snapshot.0,
+            commit: deletion.commit().map(u64::from),
+            time: deletion.rows.time,
+            hashes: deletion.rows.hashes.clone(),
+        }
+    }
+
+    pub(crate) fn restore(&self) -> Listed {
+        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
+        let (producer, sequence) = (ProducerId(self.transaction.0), Sequence(self.transaction.1));
+        let (transaction, command) = (TransactionId { producer, sequence }, CommandId(self.command));
+        (Lsn(self.lsn), Rc::new(Deletion::new(transaction, command, Ts(self.snapshot), rows, self.commit.map(Ts))))
     }
 }
 

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use arrow::error::ArrowError;
 use meridian_proto::Refusal;
+use meridian_proto::sqlstate::DATA_CORRUPTED;
 
 use crate::disk::DiskError;
+use crate::layout;
 
 /// An error of the engine. An error that the caller can act on is a [`Refusal`] instead.
 #[derive(Debug, thiserror::Error)]
@@ -30,12 +32,19 @@ pub enum EngineError {
     /// Background work that was cancelled because the shard closes or the chunk is removed.
     #[error("interrupted: {0}")]
     Interrupted(&'static str),
+    /// The tier does not answer, or an object is damaged. Another replica would meet the same (R40).
+    #[error(transparent)]
+    Tier(Refusal),
 }
 
 impl EngineError {
     #[must_use]
     pub fn corruption(path: &Path, position: u64, reason: impl Into<String>) -> Self {
-        Self::Corruption { path: path.to_owned(), position, reason: reason.into() }
+        let damage = Self::Corruption { path: path.to_owned(), position, reason: reason.into() };
+        if !layout::is_object_path(path) {
+            return damage;
+        }
+        Self::Tier(Refusal::Statement { sqlstate: DATA_CORRUPTED.to_owned(), message: damage.to_string() })
     }
 
     /// Whether only disk space is missing, so that a retry may succeed later.
@@ -49,6 +58,7 @@ impl From<EngineError> for Refusal {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Disk(disk) => disk.into(),
+            EngineError::Tier(refusal) => refusal,
             EngineError::Rows(_) | EngineError::OutOfOrder { .. } => Self::Protocol(error.to_string()),
             EngineError::Interrupted(_) => Self::Unavailable(error.to_string()),
             EngineError::Corruption { .. } | EngineError::Foreign { .. } | EngineError::NewerFormat { .. } => {

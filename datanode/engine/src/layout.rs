@@ -13,6 +13,8 @@ use meridian_proto::{ChunkId, SegmentId};
 pub const MANIFEST_NAME: &str = "MANIFEST";
 /// Suffix of a file that is still being written. After a crash such a file is useless.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
+/// First part of the names that messages give to objects. No path of a file begins with it.
+const TIER_ROOT: &str = "tier:";
 
 #[must_use]
 pub fn wal_directory(shard: &Path) -> PathBuf {
@@ -37,6 +39,17 @@ pub fn segment_path(directory: &Path, segment: SegmentId) -> PathBuf {
 #[must_use]
 pub fn segment_name(segment: SegmentId) -> String {
     format!("{:016x}.seg", segment.0)
+}
+
+/// The name of an object in messages.
+#[must_use]
+pub fn object_path(chunk: ChunkId, segment: SegmentId) -> PathBuf {
+    Path::new(TIER_ROOT).join(chunk.to_string()).join(segment_name(segment))
+}
+
+#[must_use]
+pub fn is_object_path(path: &Path) -> bool {
+    path.starts_with(TIER_ROOT)
 }
 
 #[must_use]

@@ -1,15 +1,18 @@
 //! The storage engine of one shard. A write becomes a record of its chunk's log (`replica`) in the shard's WAL (`wal`),
 //! and is acknowledged once all in-sync replicas synced it. Its rows enter the chunk's memtable (`memtable`). A flush
-//! turns them into a segment (`segment`) that the chunk's manifest (`manifest`) names. [`shard`] drives all of this on
-//! one glommio executor; nothing here knows tokio, DataFusion or SQL.
+//! turns them into a segment (`segment`) that the chunk's manifest (`manifest`) names. Old segments may move to the
+//! tier (`objects`). [`shard`] drives all of this on one glommio executor; nothing here knows tokio, DataFusion or SQL.
 //!
 //! Modules in order; each uses only those above it.
 
 pub mod pace;
 
 pub mod disk;
-pub mod error;
 pub mod layout;
+
+pub mod error;
+
+pub mod objects;
 pub mod scan;
 pub mod statistics;
 
@@ -50,12 +53,14 @@ pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use index::Indexes;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
+pub use objects::{Object, Objects, SimulatedObjects};
 pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Write, WriteMode};
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
 pub use settled::Settled;
 pub use shard::{
     AppendedWrite, Capture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome,
     CompressionOrder, CopyPart, DecompressOutcome, Image, ImageFacts, ImagePart, OpenStage, OrderBy, RecoveryReport,
-    ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, Unread, Written,
+    ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome,
+    Unread, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

@@ -9,19 +9,20 @@ mod image;
 
 use std::path::Path;
 
-use meridian_proto::{ChunkId, ClusterId, NodeId, ProducerId, SegmentId, Sequence, TransactionId};
+use meridian_proto::{ChunkId, ClusterId, NodeId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::disk::{self, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout::MANIFEST_NAME;
-use crate::stored::{self, OrderV2, SchemaV1, SortKeyV1};
+use crate::stored::{self, SchemaV1, SortKeyV1};
 
 pub use self::state::StateV3;
 pub use self::versions::{Versions, validate_rewrite};
+pub use crate::stored::{CompressionV2, RunV1, SegmentV2};
 
-/// Version 4 has the layout of version 3, whose readers would misread a run of several commands.
-pub const MANIFEST_FORMAT_VERSION: u32 = 4;
+/// Version 5 has the numbers of the objects before the layout of version 3.
+pub const MANIFEST_FORMAT_VERSION: u32 = 5;
 /// The oldest version that a release wrote.
 const MANIFEST_FORMAT_OLDEST: u32 = 2;
 const MAGIC: &[u8; 8] = b"MERIDMAN";
@@ -65,36 +66,6 @@ pub struct BitmapV3 {
     pub runs: Vec<(u32, u32)>,
 }
 
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct SegmentV2 {
-    pub segment: u64,
-    pub rows: u64,
-    pub file_bytes: u64,
-    /// Range of the commit timestamps. For a run of several commands: the range of those that were not rolled back.
-    pub commits: Option<(u64, u64)>,
-    /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
-    pub time: Option<(i64, i64)>,
-    /// Transaction of a staged run, with its commit timestamp once it is decided; absent for other segments.
-    pub run: Option<RunV1>,
-    pub order: OrderV2,
-    pub is_compressed: bool,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct CompressionV2 {
-    pub order: OrderV2,
-    /// Size of the segments that the compressed ones were made from.
-    pub bytes_before: u64,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct RunV1 {
-    pub producer: u64,
-    pub sequence: u64,
-    pub command: u32,
-    pub commit: Option<u64>,
-}
-
 /// Owner of a manifest, checked when the file is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ManifestOwner {
@@ -132,7 +103,25 @@ pub async fn load<D: Disk>(
 }
 
 pub(crate) fn encode(owner: ManifestOwner, manifest: &ManifestV3) -> Vec<u8> {
-    frame(owner, MANIFEST_FORMAT_VERSION, &stored::to_bytes(manifest))
+    frame(owner, MANIFEST_FORMAT_VERSION, &payload(manifest))
+}
+
+pub(crate) fn payload(manifest: &ManifestV3) -> Vec<u8> {
+    let objects = &manifest.state.objects;
+    let numbers = [objects.len() as u64].into_iter().chain(objects.iter().copied());
+    let mut bytes: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
+    bytes.extend_from_slice(&stored::to_bytes(manifest));
+    bytes
+}
+
+pub(crate) fn from_payload(bytes: &[u8]) -> Result<ManifestV3, String> {
+    let parts = bytes.split_first_chunk().and_then(|(count, rest)| {
+        rest.split_at_checked(usize::try_from(u64::from_le_bytes(*count)).ok()?.checked_mul(size_of::<u64>())?)
+    });
+    let (numbers, rest) = parts.ok_or("the list of objects is cut off")?;
+    let mut manifest: ManifestV3 = stored::from_bytes(rest)?;
+    manifest.state.objects = numbers.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+    Ok(manifest)
 }
 
 /// The bytes of a manifest file with this payload.
@@ -185,23 +174,10 @@ pub(crate) fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<
     }
     let manifest = match half(8) {
         MANIFEST_FORMAT_OLDEST => stored::from_bytes(payload).map(|old: v2::ManifestV2| old.upgrade(owner.chunk)),
+        MANIFEST_FORMAT_VERSION => from_payload(payload),
         _ => stored::from_bytes(payload),
     };
     manifest.map_err(|reason| damage(HEADER_BYTES, &reason))
-}
-
-impl SegmentV2 {
-    #[must_use]
-    pub fn id(&self) -> SegmentId {
-        SegmentId(self.segment)
-    }
-}
-
-impl RunV1 {
-    #[must_use]
-    pub fn transaction(&self) -> TransactionId {
-        TransactionId { producer: ProducerId(self.producer), sequence: Sequence(self.sequence) }
-    }
 }
 
 #[cfg(test)]
@@ -210,11 +186,13 @@ mod tests {
 
     use meridian_proto::ColumnId;
 
-    use super::state::{DecisionV3, DeletionV3, EndedV3, SettledV3, StageV3};
+    use super::state::{DecisionV3, EndedV3, SettledV3, StageV3};
     use super::*;
+    use crate::deletion_list::DeletionV3;
     use crate::disk::SimulatedDisk;
     use crate::order::{OrderColumn, RowOrder};
     use crate::replica::ANY_TIME;
+    use crate::stored::OrderV2;
     use crate::testing::run;
 
     fn owner() -> ManifestOwner {
@@ -331,5 +309,16 @@ mod tests {
     fn a_manifest_of_version_3_is_read() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v3");
         assert_eq!(decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap(), manifest());
+    }
+
+    #[test]
+    fn a_manifest_of_version_5_is_read() {
+        let mut tiered = manifest();
+        tiered.state.objects = vec![1 << 63, u64::MAX];
+        assert_eq!(StateV3::from(&tiered.state.restore()), tiered.state);
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v5");
+
+        assert_eq!(decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap(), tiered);
+        assert_eq!(decode(&encode(owner(), &tiered), owner(), &path).unwrap(), tiered);
     }
 }

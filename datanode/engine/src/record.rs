@@ -13,11 +13,14 @@ use meridian_proto::replicas::LogPosition;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, SchemaVersion, TableId, TransactionId, Ts};
+use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::deletion::DeletedRows;
+use crate::deletion_list::DeletionV3;
 use crate::order::RowOrder;
 use crate::scan::SortKey;
 use crate::settled::Settled;
+use crate::stored::{CompressionV2, SegmentV2};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
@@ -49,6 +52,9 @@ pub enum Body {
     },
     /// Asks every replica to compress the chunk in this order; `None`: to decompress it.
     Compression(Option<RowOrder>),
+    /// No later deletion has a snapshot below this timestamp, so rewrites may merge the commits up to it (R38).
+    Floor(Ts),
+    Tier(Arc<TierV1>),
     Local(Local),
 }
 
@@ -115,6 +121,25 @@ pub struct SpecBody {
     pub sort: SortKey,
 }
 
+/// The whole contents of a chunk at the position of this record (R39).
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct TierV1 {
+    pub objects: Vec<SegmentV2>,
+    /// The deletions whose rows the objects may still have.
+    pub deletions: Vec<DeletionV3>,
+    pub horizon: u64,
+    pub compression: Option<CompressionV2>,
+}
+
+impl TierV1 {
+    /// Size of the record, about.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let hashes = self.deletions.iter().filter_map(|deletion| deletion.hashes.as_deref()).map(size_of_val);
+        size_of_val(self.objects.as_slice()) + size_of_val(self.deletions.as_slice()) + hashes.sum::<usize>()
+    }
+}
+
 impl LogRecord {
     /// A local record about the chunk as a whole.
     #[must_use]
@@ -130,7 +155,11 @@ impl LogRecord {
     /// Size of the record, about.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let Body::Rows(rows) = &self.body else { return size_of::<Self>() };
+        let rows = match &self.body {
+            Body::Rows(rows) => rows,
+            Body::Tier(tier) => return size_of::<Self>() + tier.bytes(),
+            _ => return size_of::<Self>(),
+        };
         let hashes = rows.deleted.as_ref().and_then(|deleted| deleted.hashes.as_deref());
         size_of::<Self>() + rows.added.bytes.len() + hashes.map_or(0, size_of_val)
     }
@@ -145,7 +174,12 @@ impl Body {
             Self::Decision(DecisionBody { transaction, commit, .. }) | Self::Resolve { transaction, commit } => {
                 Some((*transaction, *commit))
             }
-            Self::Spec(_) | Self::Undo { .. } | Self::Compression(_) | Self::Local(_) => None,
+            Self::Spec(_)
+            | Self::Undo { .. }
+            | Self::Compression(_)
+            | Self::Floor(_)
+            | Self::Tier(_)
+            | Self::Local(_) => None,
         }
     }
 }

@@ -19,6 +19,8 @@ mod state;
 mod replication;
 mod transactions;
 
+mod tier;
+
 use std::sync::Arc;
 
 use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};

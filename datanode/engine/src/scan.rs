@@ -68,6 +68,8 @@ pub struct ScanStatistics {
     pub rows_returned: u64,
     pub segments_scanned: u64,
     pub segments_pruned: u64,
+    /// The scanned segments that lie in the tier.
+    pub segments_tiered: u64,
     pub row_groups_scanned: u64,
     pub row_groups_pruned: u64,
     /// The pruned row groups that only the filter of an index has ruled out.

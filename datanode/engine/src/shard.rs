@@ -45,6 +45,7 @@ mod restamp;
 
 mod capture;
 mod restore;
+mod tier;
 mod piece;
 mod stream;
 
@@ -99,6 +100,7 @@ pub use self::pick::CompactionLimits;
 pub use self::restore::{Image, ImagePart};
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
+pub use self::tier::TierOutcome;
 pub use self::unread::Unread;
 pub use self::write::AppendedWrite;
 
@@ -173,6 +175,7 @@ impl<D: Disk> Shard<D> {
                 options.open_bytes_max,
                 options.open_files_max,
                 options.page_cache_bytes_max,
+                options.objects.clone(),
             )),
             scan_budget: ScanBudget::new(options.scan_bytes_max, options.memory_wait),
             options,
@@ -440,7 +443,10 @@ impl<D: Disk> Shard<D> {
             let segments = state.segments.iter().map(|segment| &segment.stored);
             status.lag_records = status.lag_records.max(state.replica.lag_records());
             status.segments += state.segments.len() as u64;
-            status.segment_bytes += segments.clone().map(|segment| segment.file_bytes).sum::<u64>();
+            for segment in segments.clone() {
+                *if segment.is_object() { &mut status.tiered_bytes } else { &mut status.segment_bytes } +=
+                    segment.file_bytes;
+            }
             status.rows += segments.map(|segment| segment.rows).sum::<u64>();
             status.rows += state.memtable.rows() + state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         }

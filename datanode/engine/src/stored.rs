@@ -2,11 +2,12 @@
 //! types are stored as SQL text, which `proto` parses back.
 
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{ColumnId, SchemaVersion, SqlType};
+use meridian_proto::{ColumnId, ProducerId, SchemaVersion, SegmentId, Sequence, SqlType, TransactionId};
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
+use crate::objects::is_object;
 use crate::order::{OrderColumn, RowOrder};
 use crate::scan::SortKey;
 
@@ -51,6 +52,56 @@ pub struct OrderColumnV2 {
     pub column: u16,
     pub descending: bool,
     pub nulls_first: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct SegmentV2 {
+    pub segment: u64,
+    pub rows: u64,
+    pub file_bytes: u64,
+    /// Range of the commit timestamps. For a run of several commands: the range of those that were not rolled back.
+    pub commits: Option<(u64, u64)>,
+    /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
+    pub time: Option<(i64, i64)>,
+    /// Transaction of a staged run, with its commit timestamp once it is decided; absent for other segments.
+    pub run: Option<RunV1>,
+    pub order: OrderV2,
+    pub is_compressed: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct CompressionV2 {
+    pub order: OrderV2,
+    /// Size of the segments that the compressed ones were made from.
+    pub bytes_before: u64,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct RunV1 {
+    pub producer: u64,
+    pub sequence: u64,
+    pub command: u32,
+    pub commit: Option<u64>,
+}
+
+impl SegmentV2 {
+    #[must_use]
+    pub fn id(&self) -> SegmentId {
+        SegmentId(self.segment)
+    }
+
+    /// Whether the segment lies in the tier.
+    #[must_use]
+    pub fn is_object(&self) -> bool {
+        is_object(self.id())
+    }
+}
+
+impl RunV1 {
+    #[must_use]
+    pub fn transaction(&self) -> TransactionId {
+        TransactionId { producer: ProducerId(self.producer), sequence: Sequence(self.sequence) }
+    }
 }
 
 impl From<&RowOrder> for OrderV2 {

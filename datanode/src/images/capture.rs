@@ -7,11 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{join, try_join_all};
 use futures::{FutureExt, StreamExt, stream};
+use meridian_engine::objects::is_object;
 use meridian_engine::{Answer, Capture, ChunkForm, GlommioDisk, ImageFacts, Shard};
 use meridian_proto::wire::image_report::News;
 use meridian_proto::wire::{ChunkImage, ImageSegment};
 use meridian_proto::{
-    CatalogVersion, ChunkId, ClusterId, ColumnId, Epoch, NodeId, Refusal, ShardId, TransactionId, Ts, wire,
+    CatalogVersion, ChunkId, ClusterId, ColumnId, Epoch, NodeId, Refusal, SegmentId, ShardId, TransactionId, Ts, wire,
 };
 use meridian_store::Store;
 
@@ -197,20 +198,25 @@ impl Call {
         Ok((capture, image))
     }
 
-    /// The image, with the objects that an earlier one of the same replica has.
+    /// The image, with the objects that an earlier one has. Tiered segments are the same on all replicas.
     fn image_of(&self, asked: &wire::ChunkToCapture, facts: &ImageFacts) -> ChunkImage {
         let (arrived_file, arrived_offset) = facts.arrived_at;
         let is_same = |of: &&ChunkImage| {
             (of.node, of.arrived_file, of.arrived_offset) == (self.node.0, arrived_file, arrived_offset)
         };
-        let earlier = asked.earlier.iter().filter(is_same).flat_map(|earlier| &earlier.segments);
+        let is_same = asked.earlier.iter().any(|earlier| is_same(&earlier));
+        let earlier = asked
+            .earlier
+            .iter()
+            .flat_map(|earlier| &earlier.segments)
+            .filter(|of| is_same || is_object(SegmentId(of.segment)));
         let earlier: HashMap<_, _> =
             earlier.map(|of| ((of.segment, of.object.as_ref().map(|of| of.bytes)), of)).collect();
         let segments = facts.segments.iter().map(|(id, bytes)| match earlier.get(&(id.0, Some(*bytes))) {
             Some(known) => ImageSegment::clone(known),
             None => ImageSegment { segment: id.0, ..ImageSegment::default() },
         });
-        let ChunkForm { is_compressed, has_uncompressed_rows, has_deletions } = facts.form;
+        let ChunkForm { is_compressed, has_uncompressed_rows, has_deletions, is_tiered } = facts.form;
         ChunkImage {
             chunk: asked.chunk,
             node: self.node.0,
@@ -224,6 +230,7 @@ impl Call {
             is_compressed,
             has_uncompressed_rows,
             has_deletions,
+            is_tiered,
         }
     }
 
@@ -281,6 +288,6 @@ async fn send(capture: Capture<GlommioDisk>, image: ChunkImage, outgoing: &flume
 }
 
 fn form_of(image: &ChunkImage) -> ChunkForm {
-    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions, .. } = *image;
-    ChunkForm { is_compressed, has_uncompressed_rows, has_deletions }
+    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions, is_tiered, .. } = *image;
+    ChunkForm { is_compressed, has_uncompressed_rows, has_deletions, is_tiered }
 }

@@ -12,6 +12,7 @@ use meridian_proto::wire::image_report::News;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, ShardId, Ts, wire};
 use meridian_store::Store;
+use tracing::warn;
 
 use super::background;
 use super::reports::{CHUNKS_AT_ONCE, Reports};
@@ -52,6 +53,9 @@ pub(super) async fn run(
         let call = Arc::clone(&call);
         async move {
             let loaded = call.load(&local, &image).await;
+            if loaded.is_ok() && image.is_tiered {
+                call.tier_again(&local).await;
+            }
             call.reports.finish(local.chunk.id, loaded.map(|()| News::Loaded(wire::Done {}))).await;
         }
     };
@@ -88,6 +92,20 @@ impl Call {
             }
             refusal => refusal,
         })
+    }
+
+    /// Frees the disk at once, since the tiered chunks of a cluster may not fit on its disks together. Without a tier
+    /// that works, the rows stay where they are.
+    async fn tier_again(&self, local: &LocalChunk) {
+        if self.service.tier.is_some()
+            && let Err(error) = async {
+                self.service.roles.take(local).await?;
+                self.service.tier_chunk(local).await
+            }
+            .await
+        {
+            warn!(chunk = %local.chunk.id, %error, "a restored chunk was not tiered");
+        }
     }
 
     /// Ends without an error when the shard takes no more parts, since the shard's answer has the reason.

@@ -15,14 +15,14 @@ const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Bytes that are counted for each chunk, for its manifest and footers.
 const CHUNK_BYTES: u64 = 64 << 10;
 
-/// `rate` is in bytes a second; with 0 nothing is read.
-pub async fn scrub_for_ever(peers: &Peers, healer: &Healer, rate: u64, pause: Duration) {
-    if rate == 0 {
+/// `rate` gives the bytes a second of each pass; with 0 nothing is read.
+pub async fn scrub_for_ever(peers: &Peers, healer: &Healer, rate: impl Fn() -> u64, pause: Duration) {
+    if rate() == 0 {
         return;
     }
     tokio::time::sleep(pause.min(FIRST_AFTER)).await;
     loop {
-        scrub(peers, healer, &Throttle::new(rate)).await;
+        scrub(peers, healer, &Throttle::new(rate())).await;
         tokio::time::sleep(pause).await;
     }
 }

@@ -104,7 +104,9 @@ impl Lab {
             memory_wait: None,
             heartbeat: HEARTBEAT,
             hung_after: Duration::from_secs(60),
-            replication: ReplicationOptions { copy_rate: 0, scrub_rate: 0, scrub_pause: Duration::ZERO },
+            replication: ReplicationOptions { copy_rate: Some(0), scrub_rate: Some(0), scrub_pause: Duration::ZERO },
+            commit_history: Duration::from_secs(3600),
+            tier: None,
         }
     }
 

@@ -6,6 +6,7 @@
 //! scan and look-up must equal that, and at the end so must each replica alone.
 //!
 //! A run with backups has two chunks. Each backup is restored into a new cluster, which must equal the model as well.
+//! A run with a tier moves its chunks there, merges their commit timestamps and collects their garbage meanwhile.
 
 mod table;
 
@@ -17,6 +18,8 @@ mod world;
 mod clients;
 
 mod backups;
+
+mod tier;
 
 mod lives;
 
@@ -55,6 +58,15 @@ pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<Counts, Str
     let in_engine = if let Some(BackupBug::Engine(bug)) = bug { Some(bug) } else { None };
     planted(seed, in_engine, async move {
         let world = World::new(seed, Some(Backups::new(bug == Some(BackupBug::HolderAskedWithZero))));
+        world.run(world.new_disks(), LIVES).await?;
+        world.check_backups().await.map(|()| world.counts.take())
+    })
+}
+
+/// Like [`run`], with a tier. Every fourth seed has backups too.
+pub fn run_with_tier(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+    planted(seed, bug, async move {
+        let world = World::new(seed, (seed % 4 == 3).then(Backups::default)).with_tier();
         world.run(world.new_disks(), LIVES).await?;
         world.check_backups().await.map(|()| world.counts.take())
     })

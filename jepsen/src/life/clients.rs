@@ -80,7 +80,11 @@ impl Application {
                         _ = self.execute(connection, "index", &change_index(table, round % 6 < 3)).await;
                         self.add_column(connection, table, round % 2 == 1).await
                     }
-                    1 => self.execute(connection, "decompression", DECOMPRESS).await,
+                    1 => {
+                        let slots = format!("SELECT set_number_partitions('readings', {})", 2 + round % 4);
+                        _ = self.execute(connection, "change of slots", &slots).await;
+                        self.execute(connection, "decompression", DECOMPRESS).await
+                    }
                     2 => self.execute(connection, "ALTER TABLE", &drop_column(table)).await,
                     3 => self.check_jobs(connection).await,
                     _ if data_nodes.is_empty() => Ok(()),

@@ -27,6 +27,9 @@ pub fn periods() -> Vec<String> {
         "data.flush_after=500ms",
         "data.scrub_pause=5s",
         "data.page_cache=2MiB",
+        "data.commit_history=4s",
+        "tier.cache_size=4MiB",
+        "tier.grace=3s",
         "cluster.image_every=50",
         "cluster.repair_after=10s",
         "log.format=json",
@@ -135,7 +138,7 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
 }
 
 /// The name of each policy, and the query that adds it and returns its job.
-pub fn policies(has_backups: bool) -> Vec<(String, String)> {
+pub fn policies(has_backups: bool, has_tier: bool) -> Vec<(String, String)> {
     let policy = |kind: &str, function: &str, table: &str, ticks: String| {
         let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL '4 seconds')");
         (format!("{kind} policy of {table}"), call)
@@ -148,6 +151,8 @@ pub fn policies(has_backups: bool) -> Vec<(String, String)> {
         policies.push(policy("refresh", "add_continuous_aggregate_policy", name, format!("{start}, 1")));
         policies.extend(expires.then(|| retention(name)));
     }
+    let tiering = |table| policy("tiering", "add_tiering_policy", table, "6".to_owned());
+    policies.extend(["readings", "events"].into_iter().filter(|_| has_tier).map(tiering));
     let backups = "SELECT add_backup_policy(every => '4 seconds', keep_all => '10 seconds', keep_daily => '0 seconds')";
     policies.extend(has_backups.then(|| ("backup policy".to_owned(), backups.to_owned())));
     policies

@@ -13,6 +13,9 @@ const REQUIRED: [&str; 8] =
 /// Tasks that must run too, except in an older release.
 const NEWER: [&str; 4] = ["backup", "backup collector", "restore", "indexing"];
 
+/// Tasks that must run on nodes with a tier.
+const OF_TIER: [&str; 2] = ["tiering", "tier collection"];
+
 pub struct Tasks {
     /// Runs by task. A task that must run has an entry from the start.
     pub counts: BTreeMap<String, u64>,
@@ -39,6 +42,10 @@ impl Tasks {
 
     pub fn require_newer(&mut self) {
         self.counts.extend(NEWER.map(|name| (name.to_owned(), 0)));
+    }
+
+    pub fn require_tier(&mut self) {
+        self.counts.extend(OF_TIER.map(|name| (name.to_owned(), 0)));
     }
 
     /// Counts the whole lines that a log has gained since the last call.

@@ -1,6 +1,9 @@
 //! The data nodes and the replication factor of one hypertable. A table that differs from its group gets a group of
 //! its own with the same slots and shards. The leader's plan then moves its chunks.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
 use meridian_proto::continuous::Continuous;
 use meridian_proto::placement::TableChange;
@@ -20,10 +23,14 @@ impl Catalog {
         force: bool,
     ) -> Result<(), Refusal> {
         let tables = self.with_aggregates(tables);
-        let groups: Result<Vec<_>, _> = tables.iter().map(|table| self.changed_group(*table, change, force)).collect();
-        for (table, group) in tables.iter().zip(groups?) {
-            self.regroup(*table, group);
+        let mut changed = Vec::new();
+        for id in &tables {
+            let table = self.tables.get(id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+            for former in table.groups().collect::<BTreeSet<_>>() {
+                changed.push((*id, former, self.changed_group(table, former, change, force)?));
+            }
         }
+        changed.into_iter().for_each(|(table, former, group)| self.regroup(table, former, group));
         if let TableChange::ReplicationFactor(_) = change {
             // The new factor also holds for chunks that were moved or copied by hand.
             let by_hand = tables.iter().flat_map(|table| self.chunks_of(*table)).filter(|of| of.operation.is_some());
@@ -37,7 +44,7 @@ impl Catalog {
     }
 
     /// These tables and the materializations of all continuous aggregates above them.
-    fn with_aggregates(&self, tables: &[TableId]) -> Vec<TableId> {
+    pub(super) fn with_aggregates(&self, tables: &[TableId]) -> Vec<TableId> {
         let mut all = tables.to_vec();
         let aggregates = || self.objects.values().filter_map(|object| object.continuous());
         while let Some(next) = aggregates().find(|of| all.contains(&of.source) && !all.contains(&of.materialization)) {
@@ -53,11 +60,11 @@ impl Catalog {
         let (Some(source), Some(own)) = (group_of(aggregate.source), group_of(id)) else { return };
         // A group's origin picks the shards, so a table with chunks must keep it.
         if source.key == own.key && self.chunks_of(id).next().is_none() {
-            return self.regroup(id, source);
+            return self.regroup(id, own.id, source);
         }
         let key = source.pinned().map_or_else(|| own.key.clone(), |nodes| pinned_key(&own.key, nodes));
         let PlacementGroup { replication_factor, detached, blocked, .. } = source;
-        self.regroup(id, PlacementGroup { key, replication_factor, detached, blocked, ..own });
+        self.regroup(id, own.id, PlacementGroup { key, replication_factor, detached, blocked, ..own });
     }
 
     /// Gives a table with new dimensions the detached and blocked nodes of its former group.
@@ -65,19 +72,25 @@ impl Catalog {
         let group = PlacementGroup::clone(&self.groups[&self.tables[&table].group]);
         self.regroup(
             table,
+            group.id,
             PlacementGroup { detached: former.detached.clone(), blocked: former.blocked.clone(), ..group },
         );
     }
 
-    fn changed_group(&self, id: TableId, change: TableChange, force: bool) -> Result<PlacementGroup, Refusal> {
-        let table = self.tables.get(&id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+    fn changed_group(
+        &self,
+        table: &Table,
+        former: GroupId,
+        change: TableChange,
+        force: bool,
+    ) -> Result<PlacementGroup, Refusal> {
         if table.hypertable().is_none() {
             return Err(Refusal::catalog(
                 HYPERTABLE_NOT_EXIST,
                 format!("table \"{}\" is not a hypertable", table.name),
             ));
         }
-        let mut group = PlacementGroup::clone(&self.groups[&table.group]);
+        let mut group = PlacementGroup::clone(&self.groups[&former]);
         match change {
             TableChange::ReplicationFactor(factor) => {
                 check_factor(&table.name, factor, self.data_nodes().filter(|node| stays(&group, node)).count())?;
@@ -95,7 +108,7 @@ impl Catalog {
                 group.blocked.retain(|other| *other != node);
                 self.check_enough(table, &group, force)?;
                 if !self.lives(node) {
-                    self.check_twins(self.data_node(node)?, self.chunks_of(id))?;
+                    self.check_twins(self.data_node(node)?, self.chunks_of(table.id))?;
                 }
             }
             TableChange::Block(node) => {
@@ -119,10 +132,9 @@ impl Catalog {
         Err(with_hint(INSUFFICIENT_NUM_DATA_NODES, message, hint))
     }
 
-    /// Puts a table into a group like `wanted`. Tables that are changed alike come together again.
-    fn regroup(&mut self, id: TableId, mut wanted: PlacementGroup) {
-        let table = Table::clone(&self.tables[&id]);
-        let (former, replication_factor) = (table.group, wanted.replication_factor);
+    /// Replaces a group of a table by one like `wanted`. Tables that are changed alike come together again.
+    fn regroup(&mut self, id: TableId, former: GroupId, mut wanted: PlacementGroup) {
+        let (before, replication_factor) = (Arc::clone(&self.tables[&id]), wanted.replication_factor);
         let alike = self.groups.values().find(|of| {
             (of.origin, &of.key, of.replication_factor) == (wanted.origin, &wanted.key, replication_factor)
                 && (&of.detached, &of.blocked) == (&wanted.detached, &wanted.blocked)
@@ -138,8 +150,10 @@ impl Catalog {
                 id
             }
         };
-        self.put_table(Table { group, replication_factor, ..table });
-        self.drop_group_if_unused(former);
+        let mut table = Table { replication_factor, ..Table::clone(&before) };
+        table.map_groups(|other| if other == former { group } else { other });
+        self.put_table(table);
+        self.drop_groups_if_unused(&before);
     }
 }
 

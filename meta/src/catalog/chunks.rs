@@ -20,7 +20,8 @@ impl Catalog {
                 true => None,
                 false => Some(self.pick_nodes(table, *cell, at.is_none())?),
             };
-            let shard_turn = if takes_turns { shard_turn(&self.groups[&table.group], table, *cell) } else { 0 };
+            let shard_turn =
+                if takes_turns { shard_turn(&self.groups[&table.group_at(cell.start)], table, *cell) } else { 0 };
             places.push((range, shard_turn, nodes));
         }
         let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, nodes))| match nodes {
@@ -125,7 +126,7 @@ impl Catalog {
             return Err(Refusal::Conflict(format!("table {} was dropped", cell.table)));
         };
         // The writer's view may be older than the table's dimensions.
-        let group = &self.groups[&table.group];
+        let group = &self.groups[&table.group_at(cell.start)];
         if cell.slot.0 as usize >= group.slots.len() {
             return Err(Refusal::Conflict(format!("table {} has no slot {}", cell.table, cell.slot)));
         }
@@ -139,7 +140,7 @@ impl Catalog {
     /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
     /// balancing brings the slot's chunks together later.
     fn pick_nodes(&self, table: &Table, cell: Cell, is_old_entry: bool) -> Result<Vec<NodeId>, Refusal> {
-        let group = &self.groups[&table.group];
+        let group = &self.groups[&table.group_at(cell.start)];
         let copies = usize::from(group.replication_factor);
         let mut nodes = Vec::with_capacity(copies);
         self.add_copies(group, &mut nodes, copies, &preferred_nodes(group, table, cell, self.places_by_shard()));

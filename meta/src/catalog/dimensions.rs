@@ -29,6 +29,7 @@ impl Catalog {
                 self.put_table(Table { kind, ..Table::clone(&table) });
             }
             DimensionChange::Declare(dimensions) => self.declare_dimensions(&table, hypertable.clone(), &dimensions)?,
+            DimensionChange::Slots(space) => self.change_slots(&table, hypertable, &space)?,
             DimensionChange::Space(space) => {
                 let space = self.space_dimensions(&table, &space, hypertable.time_column)?;
                 check_keys(&table, hypertable.time_column, &space)?;
@@ -36,7 +37,7 @@ impl Catalog {
                 self.invalidate(id, &[TimeRange::ALL]);
                 let group = Arc::clone(&self.groups[&table.group]);
                 let pinned = group.pinned().unwrap_or_default();
-                let hypertable = Hypertable { space, past_intervals: vec![], ..hypertable.clone() };
+                let hypertable = Hypertable { space, past_intervals: vec![], past_slots: vec![], ..hypertable.clone() };
                 self.turn_into_hypertable(&table, hypertable, table.replication_factor, &pinned);
                 self.keep_attachments(id, &group);
             }

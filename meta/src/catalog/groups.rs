@@ -1,7 +1,7 @@
 //! Placement groups. Hypertables with the same hash dimensions, replication factor and nodes share a group. A table
 //! without hash dimensions has its own, so that small tables are spread over nodes and shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Node, NodeRole, NodeState, PlacementGroup, Table};
 use meridian_proto::command::Command;
@@ -99,9 +99,12 @@ impl Catalog {
         id
     }
 
-    pub(super) fn drop_group_if_unused(&mut self, id: GroupId) {
-        if self.tables.values().all(|table| table.group != id) {
-            self.remove_group(id);
+    /// Removes the groups that a table had, unless some table still has them.
+    pub(super) fn drop_groups_if_unused(&mut self, former: &Table) {
+        for id in former.groups().collect::<BTreeSet<_>>() {
+            if self.tables.values().flat_map(|table| table.groups()).all(|used| used != id) {
+                self.remove_group(id);
+            }
         }
     }
 
@@ -116,7 +119,7 @@ impl Catalog {
     pub(super) fn replace_groups(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
         let with_chunks = self.tables.values().filter(|table| self.chunks_of(table.id).next().is_some());
-        let in_use: Vec<GroupId> = with_chunks.map(|table| table.group).collect();
+        let in_use: BTreeSet<GroupId> = with_chunks.flat_map(|table| table.groups()).collect();
         for id in groups {
             let group = &self.groups[&id];
             let slots = self.place_group(group, !in_use.contains(&id));

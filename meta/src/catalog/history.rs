@@ -7,7 +7,7 @@ use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey};
 
 use super::Catalog;
 
-/// Most changed keys that are kept. 100,000 x about 40 bytes = 4 MB.
+/// Most changed keys that are kept for a small catalog. 100,000 x about 40 bytes = 4 MB.
 const KEYS_MAX: usize = 100_000;
 
 /// The history, in memory only. A member that has just started has none, and sends whole catalogs at first.
@@ -26,11 +26,13 @@ impl History {
         Self { known_after: version, ..Self::default() }
     }
 
-    /// Adds the changes of `version`.
-    pub fn record(&mut self, version: CatalogVersion, keys: Vec<CatalogObjectKey>) {
+    /// Takes the catalog's last changes. A failure of many nodes changes most chunks at once, and must not make every
+    /// node ask for the whole catalog. So at least as many keys are kept as there are chunks.
+    pub fn record(&mut self, keys: Vec<CatalogObjectKey>, catalog: &Catalog) {
+        let version = catalog.version();
         self.key_count += keys.len();
         self.steps.push_back((version, keys));
-        while self.key_count > KEYS_MAX
+        while self.key_count > KEYS_MAX.max(catalog.chunk_count())
             && let Some((version, keys)) = self.steps.pop_front()
         {
             self.key_count -= keys.len();

@@ -17,11 +17,11 @@ use super::{Catalog, Outcome};
 /// Fewest slots of a hypertable with a hash dimension, unless the user chooses a number.
 const SLOTS_MIN: u32 = 16;
 /// Slots per shard of the cluster when the table is created. With several, some can move when the cluster grows.
-const SLOTS_PER_SHARD: u32 = 4;
+pub(super) const SLOTS_PER_SHARD: u32 = 4;
 /// TimescaleDB's limit of partitions of a dimension, and of a replication factor (`PG_INT16_MAX`).
-const INT16_MAX: u32 = 32_767;
+pub(super) const INT16_MAX: u32 = 32_767;
 /// Most cells of all dimensions together. It keeps a group's list of slots small.
-const SLOTS_MAX: u32 = 65_536;
+pub(super) const SLOTS_MAX: u32 = 65_536;
 
 impl Catalog {
     pub(super) fn create_hypertable(&mut self, create: CreateHypertable) -> Outcome {
@@ -56,6 +56,7 @@ impl Catalog {
             time_column: time.id,
             chunk_interval_us,
             past_intervals: vec![],
+            past_slots: vec![],
             integer_now: None,
             space,
             declared: vec![],
@@ -83,9 +84,8 @@ impl Catalog {
         self.drop_chunks_of(table.id);
         // The old group is removed first. Otherwise its slots would count as load of their node when the new slots are
         // placed.
-        if self.tables.values().all(|other| other.id == table.id || other.group != table.group) {
-            self.remove_group(table.group);
-        }
+        self.tables.remove(&table.id);
+        self.drop_groups_if_unused(table);
         let group = self.hypertable_group(table, &hypertable, replication_factor, pinned);
         let kind = TableKind::Hypertable(hypertable);
         self.put_table(Table { schema, kind, group, replication_factor, ..table.clone() });
@@ -190,6 +190,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         time_column: time,
         chunk_interval_us: 1,
         past_intervals: vec![],
+        past_slots: vec![],
         integer_now: None,
         space: space.to_vec(),
         declared: vec![],

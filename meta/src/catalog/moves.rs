@@ -30,7 +30,7 @@ impl Catalog {
     fn check_move(&self, chunk: &Chunk, asked: &MoveChunk) -> Result<(), Refusal> {
         let (source, target) = (self.data_node(asked.source)?, self.data_node(asked.destination)?);
         let table = &self.tables[&chunk.table];
-        let group = &self.groups[&table.group];
+        let group = &self.groups[&table.group_at(chunk.range.start)];
         let (id, from, to) = (chunk.id, &source.name, &target.name);
         let (sqlstate, message) = if source.id == target.id {
             (UNDEFINED_OBJECT, "source and destination data node match".to_owned())

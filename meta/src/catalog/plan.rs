@@ -108,7 +108,7 @@ impl Catalog {
     pub fn plan(&self, heard: &Heard, may_balance: bool) -> Plan {
         let mut chunks: BTreeMap<GroupId, Vec<&Arc<Chunk>>> = BTreeMap::new();
         for chunk in self.chunks.values().filter(|chunk| !self.is_being_restored(&self.tables[&chunk.table])) {
-            chunks.entry(self.tables[&chunk.table].group).or_default().push(chunk);
+            chunks.entry(self.tables[&chunk.table].group_at(chunk.range.start)).or_default().push(chunk);
         }
         let mut planner = Planner { catalog: self, heard, may_balance, loads: self.loads(None), plan: Plan::default() };
         for group in self.groups.values() {

@@ -150,10 +150,11 @@ impl Catalog {
         for chunk in self.chunks.values().chain(self.dropping.values()).cloned().collect::<Vec<_>>() {
             self.put_chunk(Chunk { epoch: Epoch(wide(chunk.epoch.0, EPOCH_LEAP)?), ..Chunk::clone(&chunk) });
         }
-        for object in self.objects.values_mut() {
-            if let ObjectKind::Sequence(sequence) = &mut Arc::make_mut(object).kind {
+        for (oid, mut object) in self.objects.clone() {
+            if let ObjectKind::Sequence(sequence) = &mut Arc::make_mut(&mut object).kind {
                 // A sequence that has ended has nothing to skip.
                 let _ = sequence.take(wide(0, u64::try_from(skip_of(sequence)).ok()?)?);
+                self.objects.insert(oid, object);
             }
         }
         Some(())
@@ -222,7 +223,7 @@ mod tests {
             let proposal = Proposal::once(command);
             let reply = self.catalog.apply_entry(self.index, proposal, StartMark(7)).outcome.unwrap();
             let mut history = History::starting_at(self.view.version());
-            history.record(self.catalog.version(), self.catalog.take_changed());
+            history.record(self.catalog.take_changed(), &self.catalog);
             self.view = self.view.apply(&history.delta(&self.catalog, self.view.version())).unwrap();
             reply
         }

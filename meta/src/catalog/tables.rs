@@ -84,7 +84,7 @@ impl Catalog {
         if let Some(table) = self.tables.remove(&id) {
             self.names.remove(&name_of(&table));
             self.changed.insert(CatalogObjectKey::Table(id));
-            self.drop_group_if_unused(table.group);
+            self.drop_groups_if_unused(&table);
         }
     }
 

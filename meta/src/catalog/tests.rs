@@ -636,15 +636,15 @@ fn a_repeated_proposal_gets_its_first_answer() {
 fn a_view_that_is_behind_is_sent_what_changed_since() {
     let mut lab = Lab::new(1);
     let mut history = History::starting_at(CatalogVersion(0));
-    history.record(lab.catalog.version(), lab.catalog.take_changed());
+    history.record(lab.catalog.take_changed(), &lab.catalog);
     let before = lab.catalog.version();
     for command in [create_table("a"), create_table("b")] {
         lab.ok(command);
-        history.record(lab.catalog.version(), lab.catalog.take_changed());
+        history.record(lab.catalog.take_changed(), &lab.catalog);
     }
     let dropped = lab.table("a").id;
     lab.ok(Command::DropTable { namespace: "public".into(), name: "a".into(), if_exists: false });
-    history.record(lab.catalog.version(), lab.catalog.take_changed());
+    history.record(lab.catalog.take_changed(), &lab.catalog);
     let delta = history.delta(&lab.catalog, before);
     assert_eq!((delta.from, delta.to), (before, lab.catalog.version()));
     assert_eq!(delta.removed, [CatalogObjectKey::Table(dropped), CatalogObjectKey::Group(GroupId(1))]);

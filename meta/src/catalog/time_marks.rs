@@ -1,6 +1,6 @@
 //! The logged marks, and the versions at which definitions last changed (R33). Neither changes the catalog's version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -12,7 +12,7 @@ use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::time_mark::{MARK_SPACING_US, NoMark, RESTORE_POINT_PREFIX, TimeMark};
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{CatalogVersion, ChunkId, JobId, TableId, TimeUs};
+use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, TableId, TimeUs};
 
 use super::{Catalog, Outcome};
 
@@ -48,9 +48,9 @@ pub(super) struct Alterations {
 
 /// The parts of the catalog before a command by which its alterations are told from its other changes.
 pub(super) struct Definitions {
-    tables: BTreeMap<TableId, Arc<Table>>,
-    objects: BTreeMap<u32, Arc<Object>>,
-    jobs: BTreeMap<JobId, Arc<Job>>,
+    tables: OrdMap<TableId, Arc<Table>>,
+    objects: OrdMap<u32, Arc<Object>>,
+    jobs: OrdMap<JobId, Arc<Job>>,
     chunks: OrdMap<ChunkId, Arc<Chunk>>,
 }
 
@@ -246,7 +246,7 @@ fn is_same_period(one: TimeUs, other: TimeUs, period_us: i64) -> bool {
 }
 
 /// Whether the table or object lies outside of private schemas; `None` if there is none with this OID.
-fn is_lasting(tables: &BTreeMap<TableId, Arc<Table>>, objects: &BTreeMap<u32, Arc<Object>>, oid: u32) -> Option<bool> {
+fn is_lasting(tables: &OrdMap<TableId, Arc<Table>>, objects: &OrdMap<u32, Arc<Object>>, oid: u32) -> Option<bool> {
     let of_table = tables.get(&TableId(oid)).map(|table| &table.namespace);
     let namespace = of_table.or_else(|| objects.get(&oid).map(|object| &object.namespace))?;
     Some(workspace_of(namespace).is_none())
@@ -254,10 +254,12 @@ fn is_lasting(tables: &BTreeMap<TableId, Arc<Table>>, objects: &BTreeMap<u32, Ar
 
 /// Compares without the placement, and without the counters that an aborted ALTER TABLE raises.
 fn is_same_table((was, now): (&Arc<Table>, &Arc<Table>)) -> bool {
-    let Table { group, replication_factor, last_column, .. } = **was;
-    let mut now = Table { group, replication_factor, last_column, ..Table::clone(now) };
+    let Table { replication_factor, last_column, .. } = **was;
+    let (mut was, mut now) = (Table::clone(was), Table { replication_factor, last_column, ..Table::clone(now) });
     now.schema.version = was.schema.version;
-    now == **was
+    was.map_groups(|_| GroupId(0));
+    now.map_groups(|_| GroupId(0));
+    now == was
 }
 
 /// Compares without the runs. A failed run may also unschedule the job.

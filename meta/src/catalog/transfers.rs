@@ -141,6 +141,7 @@ impl Catalog {
             Some(hypertable) => self.hypertable_group(&table, hypertable, table.replication_factor, &[]),
             None => self.create_reference_group(table.id),
         };
+        self.regroup_past(&mut table);
         self.put_table(table);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_proto::FIRST_OID;
-use meridian_proto::catalog::{Chunk, NodeRole, Table};
+use meridian_proto::catalog::{Chunk, NodeRole, PastSlots, Table};
 use meridian_proto::workspace::workspace_of;
 
 use super::{Catalog, chunk_cell, name_of};
@@ -26,9 +26,11 @@ impl Catalog {
                 job.action.is_some() || self.tables.get(&job.table).is_some_and(|table| table.hypertable().is_some());
             check(is_tended && job.id.0 <= self.counters.job, || format!("job {} has no hypertable or id", job.id))?;
         }
+        let used: BTreeSet<_> = self.tables.values().flat_map(|table| table.groups()).collect();
         for group in self.groups.values() {
-            let used = self.tables.values().any(|table| table.group == group.id);
-            check(used && !group.slots.is_empty(), || format!("group {} has no table or no slot", group.id))?;
+            check(used.contains(&group.id) && !group.slots.is_empty(), || {
+                format!("group {} has no table or no slot", group.id)
+            })?;
             for node in group.slots.iter().flatten() {
                 let is_data = self.nodes.get(node).is_some_and(|node| node.role == NodeRole::Data);
                 check(is_data, || format!("group {} is placed on {node}, which is no data node", group.id))?;
@@ -54,6 +56,13 @@ impl Catalog {
         check(hypertable.chunk_interval_us > 0, || format!("table {id} has no chunk interval"))?;
         let known = hypertable.space.iter().all(|dimension| ids.contains(&dimension.column));
         check(known, || format!("table {id} has a dimension without column"))?;
+        let fits = |past: &PastSlots| {
+            let slots = past.cells.iter().fold(1_usize, |slots, cells| slots.saturating_mul(*cells as usize));
+            past.cells.len() == hypertable.space.len()
+                && self.groups.get(&past.group).is_some_and(|of| of.slots.len() == slots)
+        };
+        let is_sorted = hypertable.past_slots.is_sorted_by(|one, next| one.range.end <= next.range.start);
+        check(is_sorted && hypertable.past_slots.iter().all(fits), || format!("table {id} has wrong past slots"))?;
         let Some(compression) = &hypertable.compression else { return Ok(()) };
         let order = compression.order_by.iter().map(|by| by.column);
         let columns: Vec<_> = compression.segment_by.iter().copied().chain(order.clone()).collect();
@@ -70,7 +79,7 @@ impl Catalog {
             return Err(format!("chunk {id} belongs to table {}, which is not there", chunk.table));
         };
         check(table.chunk_range(chunk.range.start) == chunk.range, || format!("chunk {id} has a range of its own"))?;
-        let slots = self.groups.get(&table.group).map_or(0, |group| group.slots.len());
+        let slots = self.groups.get(&table.group_at(chunk.range.start)).map_or(0, |group| group.slots.len());
         check((chunk.slot.0 as usize) < slots, || format!("chunk {id} is in slot {} of {slots}", chunk.slot))?;
         check(chunk.epoch.0 > 0, || format!("chunk {id} has no epoch"))?;
         check(chunk.in_sync.contains(&chunk.primary), || format!("the primary of chunk {id} is not in sync"))?;

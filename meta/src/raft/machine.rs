@@ -174,7 +174,7 @@ impl State {
             for key in &changed {
                 learn(&self.catalog, key, book);
             }
-            self.history.record(self.catalog.version(), changed);
+            self.history.record(changed, &self.catalog);
         }
         answer
     }

@@ -53,6 +53,7 @@ fn status(
         moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, copies)).collect(),
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
+        narrow_tables: catalog.narrow_tables(),
         damaged,
     }
 }

@@ -105,6 +105,7 @@ pub fn metrics() -> Table {
         time_column: ColumnId(1),
         chunk_interval_us: US_PER_DAY,
         past_intervals: vec![],
+        past_slots: vec![],
         integer_now: None,
         space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
         declared: vec![],

@@ -11,7 +11,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_client::cluster::split::date_time;
 use meridian_fragment::{Bound, bounds_of, neighbour};
-use meridian_proto::catalog::{Chunk, ChunkState, Table};
+use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::slot::{cell_of, hash_array};
 use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TableId, TimeUs};
 
@@ -52,6 +52,8 @@ pub struct Targets {
     pub has_whole_keys: bool,
     /// Whether the query names a chunk. Other chunks then have rows that pass its filters, and must not be read.
     pub(crate) is_of_chunk: bool,
+    /// Number of cells of each space dimension; `None` if the chunks differ in it, so that slots mean nothing (R41).
+    pub(crate) space_cells: Option<Vec<u32>>,
 }
 
 impl Targets {
@@ -62,7 +64,13 @@ impl Targets {
         self.targets = self.targets.iter().filter_map(|of| of.only(|chunk, _, _| allowed.contains(&chunk))).collect();
         let chunks_pruned = earlier.chunks_pruned + earlier.chunk_count() - self.chunk_count();
         let has_whole_keys = self.has_whole_keys || earlier.has_whole_keys;
-        Self { chunks_pruned, has_whole_keys, is_of_chunk: earlier.is_of_chunk, ..self }
+        Self {
+            chunks_pruned,
+            has_whole_keys,
+            is_of_chunk: earlier.is_of_chunk,
+            space_cells: earlier.space_cells.clone(),
+            ..self
+        }
     }
 
     pub fn chunk_count(&self) -> usize {
@@ -76,6 +84,9 @@ impl Targets {
 
     /// These targets, with the chunks that `inner` has in their slots. `None` unless each slot is on one shard.
     pub(crate) fn joined(&self, inner: &Self) -> Option<Self> {
+        if self.space_cells.is_none() || self.space_cells != inner.space_cells {
+            return None;
+        }
         let mut places = BTreeMap::new();
         for (place, target) in self.targets.iter().enumerate() {
             if target.slots().into_iter().any(|slot| places.insert(slot, place).is_some()) {
@@ -100,7 +111,13 @@ impl Targets {
         };
         let targets = self.targets.iter().zip(entries).map(joined).collect();
         let is_of_tables = !self.is_of_chunk && !inner.is_of_chunk;
-        is_of_tables.then_some(Self { targets, chunks_pruned, has_whole_keys: true, is_of_chunk: false })
+        is_of_tables.then_some(Self {
+            targets,
+            chunks_pruned,
+            has_whole_keys: true,
+            is_of_chunk: false,
+            space_cells: self.space_cells.clone(),
+        })
     }
 }
 
@@ -148,29 +165,44 @@ pub(crate) fn prune(
     bounds: &[Bound],
     predicates: &[Arc<dyn PhysicalExpr>],
 ) -> Result<Targets, Refusal> {
-    let time = time_bound(table, bounds);
-    let cells = allowed_cells(table, predicates);
-    let mut pruned = 0;
-    let mut kept = Vec::new();
-    for chunk in view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active) {
-        if overlaps(chunk, time) && slot_allowed(table, chunk.slot, &cells) {
-            kept.push(chunk.as_ref());
-        } else {
-            pruned += 1;
-        }
-    }
+    // The view's chunks have the slots of the view's table, which may be newer than the plan's.
+    let stored = view.table(table.id).map_or(table, AsRef::as_ref);
+    let (time, hashes) = (time_bound(table, bounds), allowed_hashes(stored, table, predicates));
+    let present = stored.space_cells();
+    let divisions: BTreeSet<&Vec<u32>> = stored.past_slots().iter().map(|past| &past.cells).chain([&present]).collect();
+    let slots: BTreeMap<_, _> = divisions.into_iter().map(|cells| (cells, allowed_slots(cells, &hashes))).collect();
+    let cells_of = |chunk: &Chunk| stored.past_slots_at(chunk.range.start).map_or(&present, |past| &past.cells);
+    let mut kept = candidates(view, stored, time, slots.values().flatten().copied().collect());
+    kept.retain(|chunk| overlaps(chunk, time) && slots[cells_of(chunk)].binary_search(&chunk.slot).is_ok());
+    let first = kept.first().map_or(&present, |chunk| cells_of(chunk));
+    let space_cells = kept.iter().all(|chunk| cells_of(chunk) == first).then(|| first.clone());
     let targets = route(view, kept.iter().copied())?;
-    let has_whole_keys = targets.len() == 1 || has_whole_keys(&kept);
-    Ok(Targets { targets, chunks_pruned: pruned, has_whole_keys, is_of_chunk: false })
+    let has_whole_keys = space_cells.is_some() && has_whole_keys(&targets);
+    Ok(Targets {
+        targets,
+        chunks_pruned: view.chunk_count(table.id) - kept.len(),
+        has_whole_keys,
+        is_of_chunk: false,
+        space_cells,
+    })
+}
+
+/// Chunks among which are all that a query may need, by slot and start. They are looked up by range in each slot, so
+/// that the work follows the query and not the table.
+fn candidates<'a>(view: &'a CatalogView, table: &Table, (min, max): TimeBound, mut slots: Vec<Slot>) -> Vec<&'a Chunk> {
+    if slots.len() >= view.chunk_count(table.id) {
+        return view.chunks_of(table.id).map(AsRef::as_ref).collect();
+    }
+    slots.sort();
+    slots.dedup();
+    let starts = min.map_or(TimeUs::NEG_INFINITY, |min| table.chunk_range(min).start)..=max.unwrap_or(TimeUs::INFINITY);
+    slots.into_iter().flat_map(|slot| view.chunks_within(table.id, slot, starts.clone())).map(AsRef::as_ref).collect()
 }
 
 /// Whether the chunks of each slot share a shard. A move or a failover spreads them, and so do turns among shards.
-fn has_whole_keys(chunks: &[&Chunk]) -> bool {
-    let mut places = BTreeMap::new();
-    chunks.iter().all(|chunk| {
-        let place = (chunk.primary, chunk.shard_turn);
-        *places.entry(chunk.slot).or_insert(place) == place
-    })
+fn has_whole_keys(targets: &[Target]) -> bool {
+    let mut seen = BTreeSet::new();
+    targets.len() == 1 || targets.iter().flat_map(Target::slots).all(|slot| seen.insert(slot))
 }
 
 /// Groups chunks by the shard that is their primary.
@@ -214,23 +246,24 @@ fn overlaps(chunk: &Chunk, (min, max): TimeBound) -> bool {
     early_enough && late_enough
 }
 
-/// The cells of each space dimension that the predicates allow; `None` for all.
-fn allowed_cells(table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Vec<Option<Vec<u32>>> {
-    let space = table.hypertable().map_or(&[][..], |hypertable| &hypertable.space);
-    let allowed = |column: ColumnId, cells: u32| {
+/// The hashes of each space dimension that the predicates allow; `None` for all.
+type AllowedHashes = [Option<Vec<u64>>];
+
+fn allowed_hashes(stored: &Table, table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Box<AllowedHashes> {
+    let space = stored.hypertable().map_or(&[][..], |hypertable| &hypertable.space);
+    let allowed = |column: ColumnId| {
         let position = table.schema.position_of(column)?;
         let column = table.schema.column(column)?;
         let values = predicates.iter().find_map(|predicate| allowed_values(predicate, position))?;
-        let cell = |value: ScalarValue| {
+        let hash = |value: ScalarValue| {
             // A literal of another type is compared in that type. Its hash is known only if it can be cast exactly.
             let value = value.cast_to(&column.sql_type.arrow()).ok()?;
             let array = value.to_array_of_size(1).ok()?;
-            let hash = *hash_array(array.as_ref(), &column.sql_type)?.first()?;
-            Some(cell_of(hash, cells))
+            hash_array(array.as_ref(), &column.sql_type)?.first().copied()
         };
-        values.into_iter().map(cell).collect::<Option<Vec<u32>>>()
+        values.into_iter().map(hash).collect::<Option<Vec<u64>>>()
     };
-    space.iter().map(|dimension| allowed(dimension.column, dimension.cells)).collect()
+    space.iter().map(|dimension| allowed(dimension.column)).collect()
 }
 
 /// The only values of the column for which the predicate can be true; `None` if they are unknown.
@@ -259,17 +292,15 @@ fn allowed_values(predicate: &Arc<dyn PhysicalExpr>, column: usize) -> Option<Ve
     }
 }
 
-fn slot_allowed(table: &Table, slot: Slot, allowed: &[Option<Vec<u32>>]) -> bool {
-    let mut rest = slot.0;
-    // Cells are numbered with the last dimension as the fastest, so it is decoded first.
-    for (cells, allowed) in table.space_cells().iter().zip(allowed).rev() {
-        let cell = rest % cells.max(&1);
-        rest /= cells.max(&1);
-        if allowed.as_ref().is_some_and(|allowed| !allowed.contains(&cell)) {
-            return false;
-        }
-    }
-    true
+/// The sorted slots that have an allowed hash in each dimension. The last dimension is the fastest.
+fn allowed_slots(cells: &[u32], hashes: &AllowedHashes) -> Vec<Slot> {
+    cells.iter().zip(hashes).fold(vec![Slot(0)], |slots, (cells, hashes)| {
+        let allowed = match hashes {
+            Some(hashes) => Vec::from_iter(hashes.iter().map(|hash| cell_of(*hash, *cells)).collect::<BTreeSet<_>>()),
+            None => (0..*cells).collect(),
+        };
+        slots.iter().flat_map(|slot| allowed.iter().map(move |cell| Slot(slot.0 * cells + cell))).collect()
+    })
 }
 
 #[cfg(test)]

@@ -125,6 +125,7 @@ impl Traffic {
         sum.rows_returned += more.rows_returned;
         sum.segments_scanned += more.segments_scanned;
         sum.segments_pruned += more.segments_pruned;
+        sum.segments_tiered += more.segments_tiered;
         sum.row_groups_scanned += more.row_groups_scanned;
         sum.row_groups_pruned += more.row_groups_pruned;
         sum.row_groups_filtered += more.row_groups_filtered;

@@ -133,7 +133,7 @@ impl ChunkMaintenance for MemorySource {
             let was_compressed = compressed.contains(&chunk);
             let changed = match maintenance {
                 Maintenance::Compress => compressed.insert(chunk),
-                Maintenance::Recompress => false,
+                Maintenance::Recompress | Maintenance::Tier => false,
                 Maintenance::Decompress => compressed.remove(&chunk),
             };
             Ok(Maintained { changed, was_compressed })

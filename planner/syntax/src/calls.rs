@@ -15,7 +15,7 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 26] = [
+pub const PROCEDURES: [&str; 27] = [
     "add_columnstore_policy",
     "attach_chunk",
     "backup_cluster",
@@ -33,6 +33,7 @@ pub const PROCEDURES: [&str; 26] = [
     "policy_compression",
     "policy_reorder",
     "policy_retention",
+    "policy_tiering",
     "recompress_chunk",
     "remove_columnstore_policy",
     "restore_cluster",

@@ -73,8 +73,14 @@ fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
 }
 
 fn is_dumped_rule(cursor: &Cursor) -> bool {
-    let names =
-        ["integer_now", "policy_retention", "policy_compression", "policy_reorder", crate::calls::REFRESH_POLICY];
+    let names = [
+        "integer_now",
+        "policy_retention",
+        "policy_compression",
+        "policy_reorder",
+        "policy_tiering",
+        crate::calls::REFRESH_POLICY,
+    ];
     let place = if cursor.is_word_at(2, "if") { 4 } else { 2 };
     cursor.is_word_at(1, "rule") && names.iter().any(|name| cursor.is_word_at(place, name))
 }

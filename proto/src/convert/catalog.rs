@@ -3,7 +3,7 @@
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Dimension, Division, Hypertable, Node,
-    NodeRole, NodeState, PastInterval, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
+    NodeRole, NodeState, PastInterval, PastSlots, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
@@ -113,6 +113,7 @@ impl From<Hypertable> for wire::Hypertable {
             time_column: hypertable.time_column.0.into(),
             chunk_interval_us: hypertable.chunk_interval_us,
             past_intervals: into_all(hypertable.past_intervals),
+            past_slots: into_all(hypertable.past_slots),
             integer_now: hypertable.integer_now,
             space: into_all(hypertable.space),
             declared: into_all(hypertable.declared),
@@ -133,11 +134,29 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             time_column: ColumnId(narrow(wire.time_column, "column id")?),
             chunk_interval_us: wire.chunk_interval_us,
             past_intervals: convert_all(wire.past_intervals)?,
+            past_slots: convert_all(wire.past_slots)?,
             integer_now: wire.integer_now,
             space: convert_all(wire.space)?,
             declared: convert_all(wire.declared)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
         })
+    }
+}
+
+impl From<PastSlots> for wire::PastSlots {
+    fn from(PastSlots { range, group, cells }: PastSlots) -> Self {
+        Self { start: range.start.0, end: range.end.0, group: group.0, cells }
+    }
+}
+
+impl TryFrom<wire::PastSlots> for PastSlots {
+    type Error = ConvertError;
+
+    fn try_from(wire::PastSlots { start, end, group, cells }: wire::PastSlots) -> Result<Self, ConvertError> {
+        if cells.contains(&0) {
+            return error("a past dimension has no cells");
+        }
+        Ok(Self { range: TimeRange { start: TimeUs(start), end: TimeUs(end) }, group: GroupId(group), cells })
     }
 }
 
@@ -669,6 +688,7 @@ mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: 5,
             past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
+            past_slots: vec![PastSlots { range: TimeRange::ALL, group: GroupId(2), cells: vec![3] }],
             integer_now: Some("public.tick".into()),
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
             declared: vec![

@@ -203,6 +203,9 @@ impl From<ChangeDimensions> for wire::ChangeDimensions {
                 DimensionChange::ChunkInterval(us) => Change::ChunkIntervalUs(us),
                 DimensionChange::IntegerNow(name) => Change::IntegerNow(name),
                 DimensionChange::Declare(all) => Change::Declare(wire::Dimensions { dimensions: into_all(all) }),
+                DimensionChange::Slots(space) => {
+                    Change::Slots(wire::SpaceSpecs { dimensions: space.into_iter().map(spec).collect() })
+                }
                 DimensionChange::Space(space) => {
                     Change::Space(wire::SpaceSpecs { dimensions: space.into_iter().map(spec).collect() })
                 }
@@ -224,6 +227,9 @@ impl TryFrom<wire::ChangeDimensions> for ChangeDimensions {
                 Change::ChunkIntervalUs(us) => DimensionChange::ChunkInterval(us),
                 Change::IntegerNow(name) => DimensionChange::IntegerNow(name),
                 Change::Declare(all) => DimensionChange::Declare(convert_all(all.dimensions)?),
+                Change::Slots(space) => {
+                    DimensionChange::Slots(space.dimensions.into_iter().map(|spec| (spec.column, spec.cells)).collect())
+                }
                 Change::Space(space) => {
                     let specs = space.dimensions.into_iter().map(|spec| (spec.column, spec.cells));
                     DimensionChange::Space(specs.collect())
@@ -297,6 +303,7 @@ mod tests {
         let commands = [
             Command::DropChunks { table: TableId(1), chunks: vec![ChunkId(1), ChunkId(u64::MAX)] },
             change(DimensionChange::ChunkInterval(5)),
+            change(DimensionChange::Slots(vec![("a".into(), Some(2))])),
             change(DimensionChange::Space(vec![("a".into(), None), ("b".into(), Some(3))])),
             Command::AllocateJob,
             Command::CreateJob(Box::new(job())),

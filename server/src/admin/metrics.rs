@@ -64,6 +64,9 @@ const SHARD_GAUGES: &[ShardMetric] = &[
     ("meridian_shard_rows", "Rows of the shard, in memtables and segments.", |s| s.rows),
     ("meridian_shard_memtable_bytes", "Memory of the shard's memtables.", |s| s.memtable_bytes),
     ("meridian_shard_segment_bytes", "Size of the shard's segment files.", |s| s.segment_bytes),
+    ("meridian_shard_tiered_bytes", "Size of the objects that the shard's chunks have in the tier.", |s| {
+        s.tiered_bytes
+    }),
     ("meridian_shard_wal_bytes", "Size of the shard's write-ahead log that is still needed.", |s| s.wal_bytes),
     ("meridian_shard_footer_bytes", "Memory of the footers of open segments.", |s| s.footer_bytes),
     ("meridian_shard_page_cache_bytes", "Memory of the shard's page cache.", |s| s.page_cache_bytes),

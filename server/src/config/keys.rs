@@ -213,6 +213,12 @@ pub const KEYS: &[Key] = &[
         meaning: "how long deleted and replaced rows are kept for running queries and transactions",
     },
     Key {
+        name: "data.commit_history",
+        form: Form::Duration,
+        default: "24h",
+        meaning: "age from which compression and tiering end the snapshots of a chunk, and merge its commits",
+    },
+    Key {
         name: "data.deletion_memory",
         form: Form::Bytes,
         default: "0",
@@ -246,13 +252,13 @@ pub const KEYS: &[Key] = &[
         name: "data.copy_rate",
         form: Form::Bytes,
         default: "64MiB",
-        meaning: "bytes a second that a node sends, and receives, for repairs and moves; 0: no limit",
+        meaning: "bytes a second each way for repairs and moves; unset: more for a disk above 2.9TB; 0: no limit",
     },
     Key {
         name: "data.scrub_rate",
         form: Form::Bytes,
         default: "4MiB",
-        meaning: "bytes a second that a node reads in search of damage; 0: no scrub",
+        meaning: "bytes a second read in search of damage; unset: more if a pass would take over a week; 0: no scrub",
     },
     Key {
         name: "data.scrub_pause",
@@ -289,6 +295,30 @@ pub const KEYS: &[Key] = &[
         form: Form::Url,
         default: "",
         meaning: "a further store, which is only read; empty: only backup.url",
+    },
+    Key {
+        name: "tier.url",
+        form: Form::Url,
+        default: "",
+        meaning: "where old chunks go, the same on every data node: file:///shared/folder or s3://bucket/prefix",
+    },
+    Key {
+        name: "tier.cache_size",
+        form: Form::Bytes,
+        default: "0",
+        meaning: "space for blocks of tiered chunks in the data folder; 0: a twentieth of its disk",
+    },
+    Key {
+        name: "tier.timeout",
+        form: Form::Duration,
+        default: "30s",
+        meaning: "longest wait for one request to the tier, which carries at most 8MiB",
+    },
+    Key {
+        name: "tier.grace",
+        form: Form::Duration,
+        default: "1h",
+        meaning: "least time for which an object stays in the tier after its chunk has stopped naming it",
     },
     Key {
         name: "s3.endpoint",

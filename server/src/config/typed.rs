@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_datanode::ReplicationOptions;
+use meridian_datanode::{ReplicationOptions, TierOptions};
 use meridian_store::Locations;
 
-use super::layers::Settings;
+use super::layers::{Origin, Settings};
 use super::memory::MemoryKeys;
-use super::stores::locations;
+use super::stores::{locations, tier};
 use crate::failure::Failure;
 
 /// The configuration of a process.
@@ -51,11 +51,13 @@ pub struct Config {
     pub shards: u16,
     pub memory_wait: Duration,
     pub history: Duration,
+    pub commit_history: Duration,
     pub flush_age: Duration,
     pub wal_file_bytes: usize,
     pub hung_after: Duration,
     pub replication: ReplicationOptions,
     pub locations: Locations,
+    pub tier: Option<TierOptions>,
     pub log_format: LogFormat,
     pub log_filter: String,
 }
@@ -65,6 +67,8 @@ pub struct Config {
 const HEARTBEAT_MIN: Duration = Duration::from_millis(50);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
 const DEAD_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// The meta group knows no snapshot of an earlier time.
+const COMMIT_HISTORY_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Limits for the size of a log file. A smaller file would be replaced after every few commits. Of larger ones, not
 /// even two would fit into what a restart should read at most (512 MiB), and flushes would never end.
 const WAL_FILE_BYTES_MIN: usize = 1 << 20;
@@ -129,15 +133,17 @@ impl Config {
             shards: number(settings, "data.shards")?,
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
+            commit_history: Duration::from_millis(settings.count("data.commit_history")),
             flush_age: Duration::from_millis(settings.count("data.flush_after")),
             wal_file_bytes: number(settings, "data.wal_file")?,
             hung_after: Duration::from_millis(settings.count("data.hung_after")),
             replication: ReplicationOptions {
-                copy_rate: settings.count("data.copy_rate"),
-                scrub_rate: settings.count("data.scrub_rate"),
+                copy_rate: given(settings, "data.copy_rate"),
+                scrub_rate: given(settings, "data.scrub_rate"),
                 scrub_pause: Duration::from_millis(settings.count("data.scrub_pause")),
             },
             locations: locations(settings)?,
+            tier: tier(settings)?,
             log_format: if settings.text("log.format") == "json" { LogFormat::Json } else { LogFormat::Pretty },
             log_filter: settings.text("log.filter"),
         };
@@ -151,6 +157,9 @@ impl Config {
             if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
                 return wrong(key, &format!("must have at most {NAME_BYTES_MAX} bytes, and no control characters"));
             }
+        }
+        if self.commit_history > COMMIT_HISTORY_MAX {
+            return wrong("data.commit_history", "must be at most 24h");
         }
         if ![1, 3, 5].contains(&self.voters_max) {
             return wrong("cluster.voters", "must be 1, 3 or 5");
@@ -253,6 +262,11 @@ impl Role {
 fn number<T: TryFrom<u64>>(settings: &Settings, key: &str) -> Result<T, Failure> {
     T::try_from(settings.count(key))
         .map_err(|_| Failure::usage(format!("{}: `{key}` is too large", settings.origin(key))))
+}
+
+/// The value of a key whose default follows the machine; `None` unless it is set.
+fn given(settings: &Settings, key: &str) -> Option<u64> {
+    (settings.origin(key) != Origin::Default).then(|| settings.count(key))
 }
 
 #[cfg(test)]

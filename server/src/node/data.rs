@@ -40,6 +40,8 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         heartbeat: node.config.heartbeat,
         hung_after: node.config.hung_after,
         replication: node.config.replication,
+        commit_history: node.config.commit_history,
+        tier: node.config.tier.clone(),
     };
     DataNode::start(options).await.map_err(Failure::failed)
 }

@@ -136,6 +136,30 @@ async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
     cluster.assert_no_panic();
 }
 
+#[tokio::test]
+async fn groups_and_joins_are_right_across_a_change_of_slots() {
+    let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let twins = create(cluster.connect().await, &postgres).await;
+    let later = "
+        INSERT INTO r SELECT time + interval '40 days', device, v, f, state FROM r;
+        INSERT INTO a SELECT time + interval '40 days', device, level FROM a;
+        INSERT INTO wide SELECT time + interval '40 days', device, v FROM wide;
+        INSERT INTO finer SELECT time + interval '40 days', device FROM finer";
+    // `finer` gets the slots that `r` had, and `r` those that `finer` had.
+    twins.ours.run("SELECT set_number_partitions('r', 5); SELECT set_number_partitions('a', 5); SELECT set_number_partitions('finer', 4)").await;
+    tokio::join!(twins.ours.run(later), twins.theirs.run(later));
+    tokio::join!(twins.ours.run(LATE_ROWS), twins.theirs.run(LATE_ROWS));
+    check_all(&twins, false).await;
+    for (times, is_pushed) in [("> '2024-02-08'", true), ("< '2024-01-08'", true), ("IS NOT NULL", false)] {
+        let query =
+            AROUND.replace("GROUP BY 1", &format!("WHERE a.time {times} AND r.time {times} GROUP BY 1 ORDER BY 1"));
+        assert_eq!(twins.ours.rows(&query).await, twins.theirs.rows(&query).await);
+        let plan = plan(&twins.ours, &query).await;
+        assert_eq!(plan.contains("series join"), is_pushed, "{plan}");
+    }
+    cluster.assert_no_panic();
+}
+
 /// A hypertable `m` with rows for the numbers `n` up to `count`.
 async fn create_long(sql: &Sql, slots: u32, values: &str, count: u32) {
     sql.run("CREATE TABLE m (time int NOT NULL, device int, note text)").await;

@@ -43,9 +43,9 @@ async fn tell_participants(
 ) -> bool {
     let mut held = Some(held);
     let mut tasks = JoinSet::new();
-    for chunk in decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder) {
+    for chunks in inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder)) {
         let inner = Arc::clone(inner);
-        tasks.spawn(async move { (chunk, inner.resolve(id, chunk, commit).await) });
+        tasks.spawn(async move { inner.resolve_bundle(id, chunks, commit).await });
     }
     let mut settled = true;
     let late = Instant::now() + UNLOCK_AFTER;
@@ -59,12 +59,11 @@ async fn tell_participants(
         };
         let Some(joined) = joined else { break };
         match joined {
-            Ok((_, Ok(()))) => {}
-            // The participant's chunk was dropped, so it needs no outcome.
-            Ok((_, Err(error))) if matches!(error.refusal, Refusal::Conflict(_) | Refusal::Dropping(_)) => {}
-            Ok((chunk, Err(error))) => {
-                warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
-                settled = false;
+            Ok(untold) => {
+                for (chunk, error) in untold.into_iter().filter(|(_, error)| !is_dropped(&error.refusal)) {
+                    warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
+                    settled = false;
+                }
             }
             Err(error) => {
                 warn!(transaction = %id, %error, "participant not told of the decision");
@@ -107,10 +106,16 @@ pub(super) async fn abort_all(
 impl Inner {
     /// Returns once each of the participants has logged the commit, or was dropped.
     pub(super) async fn resolve_now(&self, id: TransactionId, chunks: &[ChunkId], commit: Ts) -> Result<(), Refusal> {
-        let told =
-            tokio::time::timeout(WRITE_TIMEOUT, join_all(chunks.iter().map(|chunk| self.resolve(id, *chunk, commit))));
+        let bundles =
+            self.by_node(chunks.iter().copied()).into_iter().map(|chunks| self.resolve_bundle(id, chunks, commit));
+        let told = tokio::time::timeout(WRITE_TIMEOUT, join_all(bundles));
         let told = told.await.map_err(|_| Refusal::Unavailable("a participant does not answer".to_owned()))?;
-        let mut refusals = told.into_iter().filter_map(Result::err).map(|error| error.refusal);
-        refusals.find(|refusal| !matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))).map_or(Ok(()), Err)
+        let mut refusals = told.into_iter().flatten().map(|(_, error)| error.refusal);
+        refusals.find(|refusal| !is_dropped(refusal)).map_or(Ok(()), Err)
     }
+}
+
+/// Whether a participant's chunk was dropped, so that it needs no outcome.
+fn is_dropped(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))
 }

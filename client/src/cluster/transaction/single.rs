@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::{Lock, StatementStamp, Transaction};
 use crate::cluster::coordinator::Coordinator;
@@ -56,7 +56,7 @@ impl Transaction {
         self.has_late = true;
         self.pieces.spawn(async move {
             let response = async { inner.send_piece(piece, sending.due().await?).await }.await;
-            (chunk, response.inspect(|_| sending.note_stored()))
+            vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
         });
         self.collect_finished()
     }

@@ -1,13 +1,12 @@
 //! The replica's state as a manifest stores it.
 
-use std::rc::Rc;
-use std::sync::Arc;
-
 use meridian_proto::replicas::LogPosition;
-use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TransactionId, Ts};
+use meridian_proto::{
+    ChunkId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, SegmentId, Sequence, TransactionId, Ts,
+};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::deletion::{DeletedRows, Deletion};
+use crate::deletion_list::DeletionV3;
 use crate::replica::{CompressionWish, Ended, Invalidation, Invalidations, Piece, ReplicaState, Stage, Verdict};
 use crate::settled::Settled;
 use crate::stored::OrderV2;
@@ -32,6 +31,9 @@ pub struct StateV3 {
     pub invalidations: Vec<((i64, i64), u64)>,
     /// LSN and order.
     pub wish: Option<(u64, Option<OrderV2>)>,
+    /// Stored before the layout, which has no room for them.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub objects: Vec<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -66,19 +68,6 @@ pub struct DecisionV3 {
     pub participants: Vec<u64>,
 }
 
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct DeletionV3 {
-    pub lsn: u64,
-    pub transaction: TransactionV3,
-    pub command: u32,
-    pub snapshot: u64,
-    /// Absent while the transaction is undecided.
-    pub commit: Option<u64>,
-    pub time: Option<(i64, i64)>,
-    /// Absent: all rows of the time range.
-    pub hashes: Option<Vec<u128>>,
-}
-
 impl From<&ReplicaState> for StateV3 {
     fn from(state: &ReplicaState) -> Self {
         Self {
@@ -93,6 +82,7 @@ impl From<&ReplicaState> for StateV3 {
             deletions: state.deletions.all().iter().map(DeletionV3::of).collect(),
             invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
             wish: state.wish.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
+            objects: state.objects.iter().map(|object| object.0).collect(),
         }
     }
 }
@@ -120,6 +110,8 @@ impl StateV3 {
             deletions: deletions.into_iter().collect(),
             invalidations: Invalidations(ranges.collect()),
             wish: wish.map(|(lsn, order)| CompressionWish { lsn, order }),
+            objects: self.objects.iter().copied().map(SegmentId).collect(),
+            floor: Ts(0),
         }
     }
 }
@@ -167,26 +159,6 @@ impl DecisionV3 {
     fn restore(&self) -> (TransactionId, Verdict) {
         let (transaction, participants) = (restored(self.transaction), self.participants.iter().copied().map(ChunkId));
         (transaction, Verdict { transaction, commit: self.commit.map(Ts), participants: participants.collect() })
-    }
-}
-
-impl DeletionV3 {
-    fn of((lsn, deletion): &(Lsn, Rc<Deletion>)) -> Self {
-        Self {
-            lsn: lsn.0,
-            transaction: stored(deletion.transaction),
-            command: deletion.command.0,
-            snapshot: deletion.snapshot.0,
-            commit: deletion.commit().map(u64::from),
-            time: deletion.rows.time,
-            hashes: deletion.rows.hashes.clone(),
-        }
-    }
-
-    fn restore(&self) -> (Lsn, Rc<Deletion>) {
-        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
-        let (transaction, command) = (restored(self.transaction), CommandId(self.command));
-        (Lsn(self.lsn), Rc::new(Deletion::new(transaction, command, Ts(self.snapshot), rows, self.commit.map(Ts))))
     }
 }
 

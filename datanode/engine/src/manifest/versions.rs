@@ -13,6 +13,8 @@ pub struct Versions {
     deletions: Vec<(Lsn, Ts)>,
     /// Whether a segment has rows whose commit timestamps an older release has erased.
     has_erased: bool,
+    /// The same without the objects, which come from the primary with the timestamps that they have there.
+    has_erased_file: bool,
 }
 
 impl Versions {
@@ -23,6 +25,10 @@ impl Versions {
             horizon: Ts(manifest.state.horizon),
             deletions: committed.collect(),
             has_erased: manifest.segments.iter().any(SegmentV2::has_erased_commits),
+            has_erased_file: manifest
+                .segments
+                .iter()
+                .any(|segment| segment.has_erased_commits() && !segment.is_object()),
         }
     }
 
@@ -31,7 +37,7 @@ impl Versions {
         if next.horizon < self.horizon {
             return Err(format!("the horizon falls from {} to {}", self.horizon, next.horizon));
         }
-        if next.has_erased && !self.has_erased {
+        if next.has_erased_file && !self.has_erased {
             return Err("a new segment has rows without their commit timestamps".to_owned());
         }
         let is_needed = |deletion: &&(Lsn, Ts)| deletion.1 > next.horizon;
@@ -74,7 +80,7 @@ mod tests {
 
     fn versions(horizon: u64, deletions: &[(u64, u64)], has_erased: bool) -> Versions {
         let deletions = deletions.iter().map(|(lsn, commit)| (Lsn(*lsn), Ts(*commit))).collect();
-        Versions { horizon: Ts(horizon), deletions, has_erased }
+        Versions { horizon: Ts(horizon), deletions, has_erased, has_erased_file: has_erased }
     }
 
     fn segment(rows: u64, least: u64) -> SegmentV2 {

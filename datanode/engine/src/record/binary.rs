@@ -7,7 +7,7 @@ use meridian_proto::{
     ChunkId, ColumnId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TableId, TransactionId, Ts,
 };
 
-use super::{AddedRows, Body, DecisionBody, Local, LogRecord, RowsBody, SpecBody, Standing};
+use super::{AddedRows, Body, DecisionBody, Local, LogRecord, RowsBody, SpecBody, Standing, TierV1};
 use crate::deletion::DeletedRows;
 use crate::order::{OrderColumn, RowOrder};
 use crate::settled::Settled;
@@ -24,6 +24,8 @@ const KIND_REMOVED: u8 = 8;
 const KIND_UNDO: u8 = 10;
 const KIND_COMPRESSION: u8 = 11;
 const KIND_RECEIVING: u8 = 12;
+const KIND_TIER: u8 = 13;
+const KIND_FLOOR: u8 = 14;
 
 const MODE_COMMITTED: u8 = 1;
 const MODE_STAGED: u8 = 2;
@@ -43,6 +45,8 @@ impl LogRecord {
             Body::Spec(_) => KIND_SPEC,
             Body::Undo { .. } => KIND_UNDO,
             Body::Compression(_) => KIND_COMPRESSION,
+            Body::Floor(_) => KIND_FLOOR,
+            Body::Tier(_) => KIND_TIER,
             Body::Local(Local::Cut) => KIND_CUT,
             Body::Local(Local::Removed) => KIND_REMOVED,
             Body::Local(Local::Receiving) => KIND_RECEIVING,
@@ -79,6 +83,8 @@ impl LogRecord {
                 bytes.extend_from_slice(&stored::to_bytes(&stored));
             }
             Body::Compression(Some(order)) => encode_order(order, &mut bytes),
+            Body::Floor(floor) => put(&mut bytes, &[floor.0]),
+            Body::Tier(tier) => bytes.extend_from_slice(&stored::to_bytes(tier.as_ref())),
             Body::Compression(None) | Body::Local(_) => {}
         }
         (bytes, Bytes::new())
@@ -100,6 +106,8 @@ impl LogRecord {
             KIND_UNDO => decode_undo(&mut cursor),
             KIND_COMPRESSION if cursor.rest().is_empty() => Some(Body::Compression(None)),
             KIND_COMPRESSION => decode_order(&mut cursor).map(|order| Body::Compression(Some(order))),
+            KIND_FLOOR => cursor.word().map(|floor| Body::Floor(Ts(floor))),
+            KIND_TIER => decode_tier(cursor.rest()).map(|tier| Body::Tier(tier.into())),
             KIND_CUT => Some(Body::Local(Local::Cut)),
             KIND_REMOVED => Some(Body::Local(Local::Removed)),
             KIND_RECEIVING => Some(Body::Local(Local::Receiving)),
@@ -201,6 +209,12 @@ fn decode_resolve(cursor: &mut Cursor<'_>) -> Option<Body> {
 
 fn decode_undo(cursor: &mut Cursor<'_>) -> Option<Body> {
     Some(Body::Undo { transaction: cursor.transaction()?, from: CommandId(cursor.half()?) })
+}
+
+fn decode_tier(bytes: &[u8]) -> Option<TierV1> {
+    let tier: TierV1 = stored::from_bytes(bytes).ok()?;
+    let is_decided = tier.deletions.iter().all(|deletion| deletion.commit.is_some());
+    (is_decided && tier.objects.iter().all(|object| object.is_object() && object.run.is_none())).then_some(tier)
 }
 
 fn decode_spec(bytes: &[u8]) -> Result<SpecBody, String> {
@@ -314,6 +328,8 @@ mod tests {
             Body::Undo { transaction, from: CommandId(3) },
             Body::Compression(Some(RowOrder::from(&sort))),
             Body::Compression(None),
+            Body::Floor(Ts(9)),
+            Body::Tier(Arc::new(TierV1 { objects: Vec::new(), deletions: Vec::new(), horizon: 4, compression: None })),
             Body::Spec(Arc::new(SpecBody { table: TableId(16_384), schema, sort })),
             Body::Local(Local::Cut),
             Body::Local(Local::Removed),

@@ -35,6 +35,18 @@ pub enum Bug {
     TransactionsRestored,
     /// R37: a restore keeps the rows above the cut that share a segment with earlier ones.
     LaterRowsRestored,
+    /// R38: commits are merged above the snapshot of a listed deletion.
+    CommitsMergedPastDeletions,
+    /// R39: a tier record is appended although the log has grown during its round.
+    TieredDespiteWrites,
+    /// R39: a replica does not take back the deletions that it has purged before the primary.
+    OwnDeletionsKeptAtTier,
+    /// R40: an object is not read back after its upload.
+    UploadTrusted,
+    /// R40: the objects of a running round count as garbage.
+    UploadsCollected,
+    /// R40: the objects that a purge has replaced on the primary alone count as garbage.
+    PurgedObjectsCollected,
 }
 
 /// Plants a bug in all replicas of this thread.

@@ -6,13 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use meridian_proto::replicas::LogPosition;
-use meridian_proto::{ChunkId, CommandId, Lsn, ProducerId, SchemaVersion, Sequence, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Lsn, ProducerId, SchemaVersion, SegmentId, Sequence, TransactionId, Ts};
 
 use super::invalidations::{Invalidations, hull};
+use super::planted::{Bug, is_planted};
 use crate::deletion::Deletion;
-use crate::deletion_list::DeletionList;
+use crate::deletion_list::{DeletionList, DeletionV3};
 use crate::order::RowOrder;
-use crate::record::{Body, LogRecord, RowsBody, Standing};
+use crate::record::{Body, LogRecord, RowsBody, Standing, TierV1};
 use crate::settled::Settled;
 
 /// The range of a change whose times are unknown.
@@ -39,6 +40,10 @@ pub struct ReplicaState {
     pub invalidations: Invalidations,
     /// The last request to compress or decompress, until this replica has carried it out.
     pub wish: Option<CompressionWish>,
+    /// The objects of the last tier record. Other replicas may read those that a purge has replaced here.
+    pub objects: Vec<SegmentId>,
+    /// Least snapshot of any deletion to come (R38). A manifest omits it: a lower one only merges fewer commits.
+    pub floor: Ts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +91,15 @@ impl ReplicaState {
         self.settled.get(&transaction.producer).is_some_and(|settled| settled.holds(transaction.sequence))
     }
 
+    /// The timestamp up to which neither a reader nor a deletion tells commits apart (R38).
+    #[must_use]
+    pub fn merged_upto(&self) -> Ts {
+        if self.floor == Ts(0) || is_planted(Bug::CommitsMergedPastDeletions) {
+            return self.floor;
+        }
+        self.deletions.all().iter().map(|(_, deletion)| deletion.snapshot).fold(self.floor, Ts::min)
+    }
+
     pub(super) fn apply(&mut self, record: &LogRecord) {
         assert_eq!(record.lsn, self.position.lsn.next(), "records are folded in order");
         assert!(record.epoch >= self.position.epoch, "epochs never fall along a log");
@@ -102,8 +116,22 @@ impl ReplicaState {
             Body::Resolve { transaction, commit } => self.end_stage(*transaction, *commit),
             Body::Undo { transaction, from } => self.undo(*transaction, *from),
             Body::Compression(order) => self.wish = Some(CompressionWish { lsn: record.lsn, order: order.clone() }),
+            Body::Floor(floor) => (self.floor, self.horizon) = (self.floor.max(*floor), self.horizon.max(*floor)),
+            Body::Tier(tier) => self.apply_tier(tier),
             Body::Local(_) => unreachable!("a local record has no position"),
         }
+    }
+
+    /// The record's deletions replace those of this replica, which may have purged others than the primary.
+    fn apply_tier(&mut self, tier: &TierV1) {
+        if is_planted(Bug::OwnDeletionsKeptAtTier) {
+            self.deletions.forget(|lsn| tier.deletions.iter().all(|listed| listed.lsn != lsn.0));
+        } else {
+            self.deletions = tier.deletions.iter().map(DeletionV3::restore).collect();
+        }
+        self.deletion_bytes = self.deletions.all().iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum();
+        self.objects = tier.objects.iter().map(|object| object.id()).collect();
+        (self.horizon, self.wish) = (self.horizon.max(Ts(tier.horizon)), None);
     }
 
     fn apply_rows(&mut self, lsn: Lsn, rows: &RowsBody) {

@@ -290,11 +290,11 @@ impl Replica {
     }
 
     /// Whether too few replicas are in sync to accept writes (R26).
-    fn is_short(&self) -> bool {
+    pub(super) fn is_short(&self) -> bool {
         self.set.in_sync.len() < self.set.in_sync_min
     }
 
-    fn shortage(&self) -> String {
+    pub(super) fn shortage(&self) -> String {
         let (count, needed) = (self.set.in_sync.len(), self.set.in_sync_min);
         format!("chunk {} has {count} of the {needed} in-sync replicas that a write needs", self.chunk)
     }

@@ -28,6 +28,7 @@ use crate::disk::simulated::{Overlooked, overlooks};
 use crate::disk::{Disk, DiskFile, ReadBuffer};
 use crate::error::EngineError;
 use crate::layout;
+use crate::objects::SegmentFile;
 use crate::scan::Bound;
 
 /// Bytes read from the end when a file is opened: the footers of most files lie within, so that one read suffices.
@@ -50,7 +51,7 @@ pub struct SegmentExpectation {
 
 /// An open segment.
 pub struct SegmentReader<F: DiskFile> {
-    file: F,
+    file: SegmentFile<F>,
     header: Header,
     footer: Footer,
     file_bytes: u64,
@@ -157,20 +158,34 @@ impl<F: DiskFile> SegmentReader<F> {
         directory: &Path,
         expected: SegmentExpectation,
     ) -> Result<Self, EngineError> {
-        let path = layout::segment_path(directory, expected.segment);
-        let file = disk.open(&path).await?;
+        Self::of(SegmentFile::Local(disk.open(&layout::segment_path(directory, expected.segment)).await?), expected)
+            .await
+    }
+
+    /// Like [`Self::open`], for a file or an object.
+    pub async fn of(file: SegmentFile<F>, expected: SegmentExpectation) -> Result<Self, EngineError> {
         let file_bytes = file.size().await?;
-        let header = Header::decode(&path, &file.read_at(0, HEADER_BYTES).await?)?;
-        check_identity(&path, &header, expected)?;
+        let (header, footer) = mending(&file, || Self::read_ends(&file, file_bytes, expected)).await?;
+        Ok(Self { file, header, footer, file_bytes, cache: None })
+    }
+
+    async fn read_ends(
+        file: &SegmentFile<F>,
+        file_bytes: u64,
+        expected: SegmentExpectation,
+    ) -> Result<(Header, Footer), EngineError> {
+        let path = file.path();
+        let header = Header::decode(path, &file.read_at(0, HEADER_BYTES).await?)?;
+        check_identity(path, &header, expected)?;
         if file_bytes < (HEADER_BYTES + TRAILER_BYTES) as u64 {
-            return Err(EngineError::corruption(&path, file_bytes, "the file is cut off"));
+            return Err(EngineError::corruption(path, file_bytes, "the file is cut off"));
         }
         let tail_start = file_bytes.saturating_sub(TAIL_BYTES).max(HEADER_BYTES as u64);
-        let tail = read_exactly(&file, tail_start, (file_bytes - tail_start) as usize).await?;
+        let tail = read_exactly(file, tail_start, (file_bytes - tail_start) as usize).await?;
         let trailer_offset = file_bytes - TRAILER_BYTES as u64;
-        let trailer = Trailer::decode(&path, &header, trailer_offset, &tail[tail.len() - TRAILER_BYTES..])?;
-        let footer = read_footer(&file, &header, trailer, tail_start, &tail).await?;
-        Ok(Self { file, header, footer, file_bytes, cache: None })
+        let trailer = Trailer::decode(path, &header, trailer_offset, &tail[tail.len() - TRAILER_BYTES..])?;
+        let footer = read_footer(file, &header, trailer, tail_start, &tail).await?;
+        Ok((header, footer))
     }
 
     /// Refuses a file that a newer release has written, judged by its first block. Any other fault is reported when the
@@ -513,9 +528,13 @@ impl<F: DiskFile> SegmentReader<F> {
     pub(super) async fn load(&self, mut pages: Vec<PagePlace>, is_kept: bool) -> Result<StoredPages, EngineError> {
         pages.sort_unstable_by_key(|page| page.offset);
         pages.dedup_by_key(|page| page.offset);
+        mending(&self.file, || self.load_sorted(&pages, is_kept)).await
+    }
+
+    async fn load_sorted(&self, pages: &[PagePlace], is_kept: bool) -> Result<StoredPages, EngineError> {
         let mut stored = StoredPages { pages: Vec::with_capacity(pages.len()), bytes_read: 0 };
         let mut missing = Vec::new();
-        for page in pages {
+        for page in pages.iter().copied() {
             match self.held(page) {
                 Some(Held::Stored(bytes)) => stored.pages.push((page.offset, StoredPage::Held(bytes))),
                 _ => missing.push(page),
@@ -565,6 +584,20 @@ impl Commits {
     }
 }
 
+/// Repeats a read of an object once if it meets damage, which may lie in the cache alone.
+async fn mending<F: DiskFile, T, R>(file: &SegmentFile<F>, read: impl Fn() -> R) -> Result<T, EngineError>
+where
+    R: Future<Output = Result<T, EngineError>>,
+{
+    let mut is_first = true;
+    loop {
+        match read().await {
+            Err(error) if file.forget_damaged(&error) && is_first => is_first = false,
+            ended => return ended,
+        }
+    }
+}
+
 fn check_identity(path: &Path, header: &Header, expected: SegmentExpectation) -> Result<(), EngineError> {
     let found = SegmentExpectation { cluster: header.cluster, chunk: header.chunk, segment: header.segment };
     let name =
@@ -572,10 +605,17 @@ fn check_identity(path: &Path, header: &Header, expected: SegmentExpectation) ->
     if (found.cluster, found.chunk, found.segment) == (expected.cluster, expected.chunk, expected.segment) {
         return Ok(());
     }
+    if layout::is_object_path(path) {
+        return Err(EngineError::corruption(path, 0, format!("it is {}", name(found))));
+    }
     Err(EngineError::Foreign { path: path.to_owned(), found: name(found), expected: name(expected) })
 }
 
-async fn read_exactly<F: DiskFile>(file: &F, position: u64, length: usize) -> Result<ReadBuffer, EngineError> {
+async fn read_exactly<F: DiskFile>(
+    file: &SegmentFile<F>,
+    position: u64,
+    length: usize,
+) -> Result<ReadBuffer, EngineError> {
     let bytes = file.read_at(position, length).await?;
     if bytes.len() == length {
         return Ok(bytes);
@@ -584,7 +624,7 @@ async fn read_exactly<F: DiskFile>(file: &F, position: u64, length: usize) -> Re
 }
 
 async fn read_footer<F: DiskFile>(
-    file: &F,
+    file: &SegmentFile<F>,
     header: &Header,
     trailer: Trailer,
     tail_start: u64,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use meridian_proto::{ChunkId, ClusterId, SchemaVersion, TableId};
+use meridian_proto::{ChunkId, ClusterId, SchemaVersion, SegmentId, TableId};
 
 use super::footer::{ArchivedFooterPage, ArchivedFooterPlace, Footer};
 use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
@@ -14,12 +14,13 @@ use super::reader::SegmentExpectation;
 use crate::disk::BLOCK_BYTES;
 use crate::error::EngineError;
 
-/// The place of a file in another chunk. The segment's number stays.
+/// The place of a file in another chunk.
 #[derive(Clone, Copy, Debug)]
 pub struct Label {
     pub cluster: ClusterId,
     pub table: TableId,
     pub chunk: ChunkId,
+    pub segment: SegmentId,
 }
 
 pub struct Relabel {
@@ -110,8 +111,8 @@ impl Relabel {
         if header.version != self.source.version {
             return Err(EngineError::corruption(&self.path, 0, "header and trailer have different format versions"));
         }
-        if let Some(Label { cluster, table, chunk }) = self.target {
-            self.held[..HEADER_BYTES].copy_from_slice(&Header { cluster, table, chunk, ..header }.encode());
+        if let Some(Label { cluster, table, chunk, segment }) = self.target {
+            self.held[..HEADER_BYTES].copy_from_slice(&Header { cluster, table, chunk, segment, ..header }.encode());
         }
         Ok(())
     }
@@ -119,12 +120,12 @@ impl Relabel {
     fn pass_page(&mut self, page: Range<u64>) -> Result<(), EngineError> {
         let bytes = &mut self.held[(page.start - self.position) as usize..(page.end - self.position) as usize];
         let (contents, stored) = bytes.split_at_mut(bytes.len() - PAGE_CHECKSUM_BYTES);
-        let checksum = |chunk| page::checksum(chunk, self.source.segment, page.start, contents).to_le_bytes();
-        if *stored != checksum(self.source.chunk) {
+        let checksum = |chunk, segment| page::checksum(chunk, segment, page.start, contents).to_le_bytes();
+        if *stored != checksum(self.source.chunk, self.source.segment) {
             return Err(EngineError::corruption(&self.path, page.start, "page checksum mismatch"));
         }
         if let Some(target) = self.target {
-            stored.copy_from_slice(&checksum(target.chunk));
+            stored.copy_from_slice(&checksum(target.chunk, target.segment));
         }
         Ok(())
     }
@@ -133,14 +134,15 @@ impl Relabel {
         let Trailer { footer_offset, footer_bytes, footer_checksum } = self.trailer;
         let (trailer_at, trailer_offset) = (self.held.len() - TRAILER_BYTES, self.file_bytes - TRAILER_BYTES as u64);
         let footer = &self.held[(footer_offset - self.position) as usize..][..footer_bytes];
-        let checksum = |chunk| page::checksum(chunk, self.source.segment, footer_offset, footer);
+        let checksum = |chunk, segment| page::checksum(chunk, segment, footer_offset, footer);
         let trailer = Trailer::decode(&self.path, &self.source, trailer_offset, &self.held[trailer_at..])?;
-        if trailer != self.trailer || checksum(self.source.chunk) != footer_checksum {
+        if trailer != self.trailer || checksum(self.source.chunk, self.source.segment) != footer_checksum {
             return Err(EngineError::corruption(&self.path, footer_offset, "footer checksum mismatch"));
         }
-        if let Some(Label { chunk, .. }) = self.target {
-            let trailer = Trailer { footer_checksum: checksum(chunk), ..trailer };
-            self.held[trailer_at..].copy_from_slice(&trailer.encode(&Header { chunk, ..self.source }, trailer_offset));
+        if let Some(Label { chunk, segment, .. }) = self.target {
+            let trailer = Trailer { footer_checksum: checksum(chunk, segment), ..trailer };
+            self.held[trailer_at..]
+                .copy_from_slice(&trailer.encode(&Header { chunk, segment, ..self.source }, trailer_offset));
         }
         Ok(())
     }

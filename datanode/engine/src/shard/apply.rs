@@ -1,5 +1,6 @@
 //! Applies acknowledged records to a chunk's rows. Primaries, backups and recovery all come through here.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -7,19 +8,19 @@ use arrow::error::ArrowError;
 use meridian_proto::{CommandId, Lsn, TransactionId, Ts};
 
 use super::chunk::ChunkState;
+use super::live_segment::LiveSegment;
 use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::memtable;
 use crate::pace::executor;
-use crate::record::{Body, DecisionBody, LogRecord, RowsBody, SpecBody, Standing};
+use crate::record::{Body, DecisionBody, LogRecord, RowsBody, SpecBody, Standing, TierV1};
 use crate::visibility::Outcome;
 
 impl<D: Disk> ChunkState<D> {
     /// Applies the records that the in-sync set holds, and answers their callers. Returns the number of added rows.
     pub fn apply_ripe(&mut self) -> Result<u64, String> {
         let mut row_count = 0;
-        while !self.awaits_flush()
-            && !self.awaits_purge()
+        while !self.is_held_back()
             && let Some(record) = self.replica.acknowledge()
         {
             self.apply(&record).map_err(|error| error.to_string())?;
@@ -32,9 +33,16 @@ impl<D: Disk> ChunkState<D> {
         Ok(row_count)
     }
 
-    /// Whether the next record is an undo, which cannot take rows out of a file that is being written.
-    fn awaits_flush(&self) -> bool {
-        self.frozen.is_some() && matches!(self.replica.ripe(), Some(LogRecord { body: Body::Undo { .. }, .. }))
+    /// Whether the next record must wait for work on the chunk's files.
+    fn is_held_back(&self) -> bool {
+        let is_busy = self.frozen.is_some() || self.is_rewritten;
+        match self.replica.ripe().map(|record| &record.body) {
+            // An undo cannot take rows out of a file that is being written.
+            Some(Body::Undo { .. }) => self.frozen.is_some(),
+            Some(Body::Tier(_)) => is_busy,
+            // A tier record makes the purge needless, and the objects that the purge would read may be gone.
+            _ => self.awaits_purge() && (is_busy || !self.replica.has_ripe_tier()),
+        }
     }
 
     /// Whether the next record is a schema that needs deleted rows to be gone.
@@ -54,7 +62,8 @@ impl<D: Disk> ChunkState<D> {
                 self.memtable.discard_from(*transaction, *from);
                 self.discard_runs(*transaction, *from);
             }
-            Body::Compression(_) | Body::Local(_) => {}
+            Body::Tier(tier) => self.apply_tier(tier),
+            Body::Compression(_) | Body::Floor(_) | Body::Local(_) => {}
         }
         Ok(())
     }
@@ -72,11 +81,27 @@ impl<D: Disk> ChunkState<D> {
         Ok(())
     }
 
+    /// Replaces all rows by the objects. The files stay until the next manifest no longer names them.
+    fn apply_tier(&mut self, tier: &TierV1) {
+        drop(self.memtable.freeze());
+        let objects: Vec<_> = tier.objects.iter().cloned().map(LiveSegment::new).map(Rc::new).collect();
+        objects.iter().for_each(|object| object.is_settled.set(false));
+        self.files.objects_held.retain(|object| object.strong_count() > 0);
+        self.files.objects_held.extend(objects.iter().map(Rc::downgrade));
+        self.files.garbage.extend(std::mem::replace(&mut self.segments, objects));
+        self.files.compression.clone_from(&tier.compression);
+        let listed = &self.replica.state().deletions;
+        self.timers.purge_mark.take_if(|(_, marked)| marked.iter().all(|lsn| listed.get(*lsn).is_none()));
+        (self.timers.oldest_row, self.timers.written_at) = (None, None);
+        self.timers.note_decided();
+    }
+
     fn apply_rows(&mut self, lsn: Lsn, rows: &RowsBody) -> Result<(), ArrowError> {
         let held = self.pending.take_rows(lsn);
         let (batch, bytes) = held.map_or_else(|| self.decode(rows), Ok).map_err(ArrowError::ParseError)?;
         if batch.num_rows() > 0 || rows.deleted.is_some() {
             self.timers.oldest_row.get_or_insert_with(executor::now);
+            self.timers.written_at = self.is_tiered().then(executor::now);
         }
         match rows.standing {
             _ if batch.num_rows() == 0 => Ok(()),

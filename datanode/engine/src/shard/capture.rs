@@ -4,15 +4,16 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::lock::MutexGuard;
-use meridian_proto::{ChunkId, ColumnId, Epoch, Refusal, SchemaVersion, SegmentId, TransactionId, Ts};
+use meridian_proto::{ChunkId, ClusterId, ColumnId, Epoch, Refusal, SchemaVersion, SegmentId, TransactionId, Ts};
 
 use super::Shard;
 use super::chunk::Chunk;
 use super::live_segment::LiveSegment;
-use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
+use crate::disk::{BLOCK_BYTES, Disk};
 use crate::error::EngineError;
-use crate::layout;
+
 use crate::manifest::{self, ManifestV3};
+use crate::objects::SegmentFile;
 use crate::pace::breathe_reading;
 use crate::replica::planted::{Bug, is_planted};
 use crate::segment::{Relabel, SegmentExpectation};
@@ -30,7 +31,7 @@ pub struct Capture<D: Disk> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageFacts {
-    /// With the node and a segment's number, this names a file for ever.
+    /// With the node and a segment's number, this names a file for ever. An object's number is enough by itself.
     pub arrived_at: (u64, u64),
     pub horizon: Ts,
     pub schema_version: SchemaVersion,
@@ -46,12 +47,13 @@ pub struct ChunkForm {
     pub is_compressed: bool,
     pub has_uncompressed_rows: bool,
     pub has_deletions: bool,
+    pub is_tiered: bool,
 }
 
 /// The bytes of one segment, checked against their checksums. A backup of rotten bytes would be none.
 pub struct SegmentBytes<'a, D: Disk> {
     chunk: &'a Chunk<D>,
-    file: D::File,
+    file: SegmentFile<D::File>,
     check: Relabel,
     position: u64,
     file_bytes: u64,
@@ -73,6 +75,7 @@ impl<D: Disk> Shard<D> {
             is_compressed: state.files.compression.is_some(),
             has_uncompressed_rows: state.segments.iter().any(|segment| !segment.is_compressed.get()),
             has_deletions: !state.replica.state().deletions.is_empty(),
+            is_tiered: state.segments.iter().any(|segment| segment.stored.is_object()),
         }))
     }
 
@@ -141,6 +144,7 @@ impl<D: Disk> Capture<D> {
                 is_compressed: manifest.compression.is_some(),
                 has_uncompressed_rows: manifest.segments.iter().any(|segment| !segment.is_compressed),
                 has_deletions: !manifest.state.deletions.is_empty(),
+                is_tiered: manifest.segments.iter().any(|segment| segment.is_object()),
             },
         }
     }
@@ -161,24 +165,37 @@ impl<D: Disk> Capture<D> {
     }
 
     async fn try_open(&self, segment: SegmentId, file_bytes: u64) -> Result<SegmentBytes<'_, D>, EngineError> {
-        let (inner, path) = (self.shard.inner(), layout::segment_path(&self.chunk.directory, segment));
-        let file = inner.disk.open(&path).await?;
-        let source = SegmentExpectation { cluster: inner.options.cluster, chunk: self.chunk.id, segment };
-        let end = file.read_at(file_bytes.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES).await?;
-        let footer_offset = Relabel::footer_offset(&path, source, (&end, file_bytes))?;
-        let tail = file.read_at(footer_offset, (file_bytes - footer_offset) as usize).await?;
-        let check = Relabel::try_new(path, source, None, (&tail, file_bytes))?;
-        Ok(SegmentBytes { chunk: &self.chunk, file, check, position: 0, file_bytes, footer_offset })
+        let inner = self.shard.inner();
+        let file = inner.opened.file(&inner.disk, self.chunk.folder(), segment, file_bytes).await?;
+        SegmentBytes::open(inner.options.cluster, &self.chunk, file, (segment, file_bytes)).await
     }
 }
 
-impl<D: Disk> SegmentBytes<'_, D> {
+impl<'a, D: Disk> SegmentBytes<'a, D> {
+    pub(super) async fn open(
+        cluster: ClusterId,
+        chunk: &'a Chunk<D>,
+        file: SegmentFile<D::File>,
+        (segment, file_bytes): (SegmentId, u64),
+    ) -> Result<Self, EngineError> {
+        let source = SegmentExpectation { cluster, chunk: chunk.id, segment };
+        let checked = async {
+            let end = file.read_at(file_bytes.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES).await?;
+            let footer_offset = Relabel::footer_offset(file.path(), source, (&end, file_bytes))?;
+            let tail = file.read_at(footer_offset, (file_bytes - footer_offset) as usize).await?;
+            Ok((Relabel::try_new(file.path().to_owned(), source, None, (&tail, file_bytes))?, footer_offset))
+        };
+        let (check, footer_offset) = checked.await.inspect_err(|error| _ = file.forget_damaged(error))?;
+        Ok(Self { chunk, file, check, position: 0, file_bytes, footer_offset })
+    }
+
     /// The next bytes, which may be none before the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
         if self.check.is_done() {
             return Ok(None);
         }
-        self.read().await.map(Some).map_err(|error| self.chunk.explain(error.into()))
+        let read = self.read().await.inspect_err(|error| _ = self.file.forget_damaged(error));
+        read.map(Some).map_err(|error| self.chunk.explain(error.into()))
     }
 
     async fn read(&mut self) -> Result<Bytes, EngineError> {

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -78,6 +78,8 @@ pub struct ChunkState<D: Disk> {
     pub segments: Vec<Rc<LiveSegment<D::File>>>,
     pub files: ChunkFiles<D>,
     pub timers: ChunkTimers,
+    /// Whether a rewrite has its turn. A tier record waits meanwhile, since it replaces all segments.
+    pub is_rewritten: bool,
 }
 
 /// Facts about a chunk's folder.
@@ -92,6 +94,10 @@ pub struct ChunkFiles<D: Disk> {
     pub compression: Option<CompressionV2>,
     /// Segments removed from the list, whose files are deleted once no manifest names them.
     pub garbage: Vec<Rc<LiveSegment<D::File>>>,
+    /// The objects that were ever in the list, for as long as a reader or a capture keeps them.
+    pub objects_held: Vec<Weak<LiveSegment<D::File>>>,
+    /// The objects of the running round.
+    pub objects_uploading: Vec<SegmentId>,
 }
 
 /// Moments from which a flush or a purge becomes due.
@@ -104,6 +110,8 @@ pub struct ChunkTimers {
     /// A moment, and the sorted LSNs of the deletions that were committed by then. Their rows can be purged once the
     /// history has passed since that moment.
     pub purge_mark: Option<(Instant, Rc<[Lsn]>)>,
+    /// Arrival time of the last record with rows, in a chunk with objects.
+    pub written_at: Option<Instant>,
 }
 
 impl<D: Disk> Chunk<D> {
@@ -194,8 +202,11 @@ impl<D: Disk> ChunkState<D> {
                 segment_next: SegmentId(1),
                 compression: None,
                 garbage: Vec::new(),
+                objects_held: Vec::new(),
+                objects_uploading: Vec::new(),
             },
             timers: ChunkTimers::default(),
+            is_rewritten: false,
         }
     }
 
@@ -218,6 +229,8 @@ impl<D: Disk> ChunkState<D> {
             segment_next: SegmentId(manifest.segment_next),
             compression: manifest.compression.clone(),
             garbage: Vec::new(),
+            objects_held: segments.iter().filter(|segment| segment.stored.is_object()).map(Rc::downgrade).collect(),
+            objects_uploading: Vec::new(),
         };
         let replica = Replica::new(chunk, options.node, options.replication, Epoch(manifest.epoch), folded);
         Ok(Self { replica, segments, files, ..Self::fresh(chunk, options, &spec) })
@@ -273,6 +286,11 @@ impl<D: Disk> ChunkState<D> {
         rows.extend(self.memtable.contents().visible(&reading, |_| Outcome::Undecided)?);
         let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, Frozen::rows);
         Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
+    }
+
+    /// Whether the chunk was tiered and has had rows ever since.
+    pub fn is_tiered(&self) -> bool {
+        !self.replica.state().objects.is_empty()
     }
 
     /// Whether the chunk has nothing to flush.

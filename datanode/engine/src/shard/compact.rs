@@ -31,6 +31,23 @@ pub struct Rewrites {
     pub finished: Signal,
 }
 
+/// The right to rewrite a chunk.
+pub struct Turn<'a, D: Disk> {
+    inner: &'a Inner<D>,
+    chunk: &'a Rc<Chunk<D>>,
+    _locks: [MutexGuard<'a, ()>; 2],
+}
+
+impl<D: Disk> Drop for Turn<'_, D> {
+    fn drop(&mut self) {
+        self.chunk.state.borrow_mut().is_rewritten = false;
+        let is_awaited = self.chunk.state.borrow().replica.has_ripe_tier();
+        if is_awaited && !self.chunk.is_leaving() {
+            self.inner.resume(self.chunk);
+        }
+    }
+}
+
 impl Rewrites {
     pub fn new(queue: Queue, due: Rc<Due>) -> Self {
         Self { queue, due, turn: Mutex::new(()), finished: Signal::default() }
@@ -75,9 +92,13 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its folder.
-    pub async fn take_turn<'a>(&'a self, chunk: &'a Chunk<D>) -> Result<[MutexGuard<'a, ()>; 2], EngineError> {
-        let turn = [self.rewrites.turn.lock().await, chunk.rewriting.lock().await];
-        if chunk.is_leaving() { Err(EngineError::Interrupted("the chunk is removed")) } else { Ok(turn) }
+    pub async fn take_turn<'a>(&'a self, chunk: &'a Rc<Chunk<D>>) -> Result<Turn<'a, D>, EngineError> {
+        let locks = [self.rewrites.turn.lock().await, chunk.rewriting.lock().await];
+        if chunk.is_leaving() {
+            return Err(EngineError::Interrupted("the chunk is removed"));
+        }
+        chunk.state.borrow_mut().is_rewritten = true;
+        Ok(Turn { inner: self, chunk, _locks: locks })
     }
 
     /// Runs all compactions that are due now; returns their number.
@@ -207,7 +228,7 @@ impl<F: DiskFile> LiveSegment<F> {
             segment: self.stored.id(),
             bytes: self.stored.file_bytes,
             time: self.stored.time,
-            is_fixed: is_compressed || !self.is_settled.get(),
+            is_fixed: is_compressed || !self.is_rewritable(),
             is_compressed,
         }
     }

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal};
+use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal, Ts};
 use tracing::info;
 
 use super::chunk::{Chunk, ChunkState};
@@ -56,7 +56,7 @@ pub enum DecompressOutcome {
 pub struct ChunkSizes {
     /// Rows in segments and in memory, including those of undecided transactions.
     pub rows: u64,
-    /// Bytes of all segments on disk, and of the rows in memory.
+    /// Bytes of the segments on the disk, and of the rows in memory.
     pub bytes: u64,
     pub segments: u64,
     /// Rows and bytes of the compressed segments.
@@ -67,6 +67,9 @@ pub struct ChunkSizes {
     pub is_compressed: bool,
     /// Whether the chunk is compressed but has got rows since.
     pub has_uncompressed_rows: bool,
+    /// Rows and bytes of the segments in the tier.
+    pub tiered_rows: u64,
+    pub tiered_bytes: u64,
 }
 
 impl<D: Disk> Shard<D> {
@@ -91,6 +94,11 @@ impl<D: Disk> Shard<D> {
         let wish = Some(order.clone());
         self.wish(chunk, epoch, wish, async move |inner, chunk, lsn| inner.compress_chunk(chunk, lsn, order).await)
             .await
+    }
+
+    /// Ends the chunk's history below `floor`. Later rewrites give one timestamp to all commits up to it (R38).
+    pub async fn raise_floor(&self, chunk: ChunkId, epoch: Epoch, floor: Ts) -> Result<(), Refusal> {
+        self.inner().step(chunk, |state| state.replica.raise_floor(epoch, floor)).await
     }
 
     /// Turns the chunk into an ordinary one again, with its rows in the order of flushes.
@@ -190,7 +198,7 @@ impl<D: Disk> Inner<D> {
     /// this order already.
     fn plan_compression(&self, chunk: &Rc<Chunk<D>>, order: RowOrder) -> Option<(Rewrite<D>, u64)> {
         let state = chunk.state.borrow();
-        let inputs: Vec<_> = state.segments.iter().filter(|segment| segment.is_settled.get()).cloned().collect();
+        let inputs: Vec<_> = state.segments.iter().filter(|segment| segment.is_rewritable()).cloned().collect();
         let is_same = state.files.compression.as_ref().is_some_and(|compression| compression.order.order() == order);
         if is_same && inputs.iter().all(|segment| segment.is_compressed.get()) {
             return None;
@@ -217,7 +225,8 @@ impl<D: Disk> Inner<D> {
         }
         let rewrite = {
             let state = chunk.state.borrow();
-            let compressed = state.segments.iter().filter(|segment| segment.is_compressed.get());
+            let compressed =
+                state.segments.iter().filter(|segment| segment.is_compressed.get() && segment.is_rewritable());
             let order = self.order_of(&state);
             let inputs = compressed.cloned().collect();
             Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
@@ -234,7 +243,7 @@ impl<D: Disk> ChunkState<D> {
     /// The order by column ids, as segments are written: the time column is always part of it. If time is the only
     /// order-by column, it is ascending, whatever was asked. Segments are read in either direction, and a segment in
     /// the order of flushes can be merged instead of sorted anew.
-    fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Refusal> {
+    pub(super) fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Refusal> {
         let column = |position: usize| {
             let column = self.schema.columns.get(position).map(|column| column.id);
             column.ok_or_else(|| Refusal::Protocol(format!("compression by column {position}, which is not there")))
@@ -279,12 +288,17 @@ impl<D: Disk> ChunkState<D> {
         let mut has_plain = in_memory > 0;
         for segment in &self.segments {
             sizes.rows += segment.stored.rows;
-            sizes.bytes += segment.stored.file_bytes;
+            if segment.stored.is_object() {
+                sizes.tiered_rows += segment.stored.rows;
+                sizes.tiered_bytes += segment.stored.file_bytes;
+            } else {
+                sizes.bytes += segment.stored.file_bytes;
+            }
             if segment.is_compressed.get() {
                 sizes.compressed_rows += segment.stored.rows;
                 sizes.compressed_bytes += segment.stored.file_bytes;
             } else {
-                has_plain = true;
+                has_plain |= !segment.stored.is_object();
             }
         }
         sizes.has_uncompressed_rows = sizes.is_compressed && has_plain;

@@ -1,4 +1,5 @@
 //! Copies of a chunk for followers (R9): segments, then the manifest that names them. The log brings the rest.
+//! Objects stay where they are.
 //!
 //! A copy goes in rounds. Each round flushes the chunk and sends the segments that are new. The last round is the one
 //! after which the primary still has the log's tail in memory.
@@ -16,10 +17,10 @@ use super::options::ChunkSpec;
 use super::{Inner, Shard};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
+use crate::layout;
 use crate::manifest::{self, ManifestV3, SegmentV2};
 use crate::pace::executor;
 use crate::record::Local;
-use crate::{layout, stored};
 
 /// Bytes of a segment that are copied at once; a multiple of the disk's block.
 const PART_BYTES: u64 = 256 << 10;
@@ -74,14 +75,14 @@ impl<D: Disk> ChunkCopy<D> {
             }
             if self.chunk.state.borrow().replica.can_continue(self.upto()) {
                 self.round.manifest.epoch = self.epoch.0;
-                return Ok(CopyPart::Manifest(Bytes::copy_from_slice(&stored::to_bytes(&self.round.manifest))));
+                return Ok(CopyPart::Manifest(manifest::payload(&self.round.manifest).into()));
             }
             self.round = self.shard.start_round(&self.chunk).await?;
         }
     }
 
     fn unsent(&self) -> impl Iterator<Item = &SegmentV2> {
-        self.round.manifest.segments.iter().filter(|segment| !self.sent.contains(&segment.id()))
+        self.round.manifest.segments.iter().filter(|segment| !segment.is_object() && !self.sent.contains(&segment.id()))
     }
 
     async fn read_part(&mut self, segment: SegmentId, file_bytes: u64) -> Result<CopyPart, EngineError> {
@@ -181,7 +182,9 @@ impl<D: Disk> Inner<D> {
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
         let (manifest, mut received) = self.receive_segments(id, epoch, parts).await?;
         let manifest = ManifestV3 { arrived_at, ..manifest };
-        if manifest.epoch != epoch.0 || !manifest.segments.iter().all(|segment| received.remove(&segment.id())) {
+        if manifest.epoch != epoch.0
+            || !manifest.segments.iter().all(|segment| segment.is_object() || received.remove(&segment.id()))
+        {
             return Err(Refusal::Protocol(format!("the manifest does not fit the copy of chunk {id}")));
         }
         let state = ChunkState::restore(id, &self.options, &manifest).map_err(Refusal::Protocol)?;
@@ -209,7 +212,7 @@ impl<D: Disk> Inner<D> {
             let (segment, contents, is_last) = match parts.next().await {
                 Some(CopyPart::Segment { segment, contents, is_last }) => (segment, contents, is_last),
                 Some(CopyPart::Manifest(bytes)) => {
-                    return Ok((stored::from_bytes(&bytes).map_err(Refusal::Protocol)?, received));
+                    return Ok((manifest::from_payload(&bytes).map_err(Refusal::Protocol)?, received));
                 }
                 None => return Err(Refusal::Unavailable(format!("the copy of chunk {id} was given up"))),
             };

@@ -66,7 +66,7 @@ struct Capture<F: crate::disk::DiskFile> {
     table: TableId,
     /// Segments that are no longer in the list; the new manifest does not name them.
     garbage: Vec<Rc<LiveSegment<F>>>,
-    /// Runs that the new manifest records as committed.
+    /// Runs that the new manifest records as committed, and objects.
     settled: Vec<Rc<LiveSegment<F>>>,
 }
 
@@ -243,7 +243,8 @@ impl<D: Disk> Inner<D> {
             state.timers.oldest_row = None;
             state.timers.decided_since = None;
             state.pins.flushing = state.pins.unflushed.take();
-            let is_decided = |segment: &&Rc<LiveSegment<D::File>>| segment.commit.get().is_some();
+            let is_decided =
+                |segment: &&Rc<LiveSegment<D::File>>| segment.commit.get().is_some() || segment.stored.is_object();
             Some(Capture {
                 settled: state.segments.iter().filter(is_decided).cloned().collect(),
                 manifest: state.manifest(),

@@ -104,7 +104,7 @@ impl<D: Disk> Inner<D> {
             });
             lacks_filter || self.key_order(state, segment).is_some_and(|by_key| by_key != order)
         };
-        state.segments.iter().filter(|segment| segment.is_settled.get()).find(is_doubted).cloned()
+        state.segments.iter().filter(|segment| segment.is_rewritable()).find(is_doubted).cloned()
     }
 
     /// The order that the table's key asks of a segment, if any.

@@ -69,6 +69,13 @@ impl Lifecycle {
         }
     }
 
+    /// Resolves when the shard closes or fails.
+    pub async fn ended(&self) {
+        while self.is_running() {
+            self.changed.next().await;
+        }
+    }
+
     pub async fn failed(&self) -> Rc<EngineError> {
         loop {
             let changed = self.changed.next();

@@ -4,14 +4,19 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
+use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, TransactionId, Ts};
 
 use super::due::Due;
 use super::hits::Hits;
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
+use crate::layout;
 use crate::manifest::{RunV1, SegmentV2};
+use crate::objects::{Object, Objects, SegmentFile, is_object};
+use crate::scan::{Bound, Value};
 use crate::segment::{FilePages, PageCache, SegmentExpectation, SegmentReader};
 use crate::visibility::{Outcome, View};
 
@@ -52,6 +57,7 @@ pub struct Leftovers {
 /// segment is closed first, and opened again at its next use.
 pub struct OpenSegments<F: DiskFile> {
     pub pages: Rc<PageCache>,
+    pub objects: Option<Arc<dyn Objects>>,
     bytes_max: usize,
     files_max: usize,
     opened: RefCell<OpenList<F>>,
@@ -88,6 +94,11 @@ impl<F: DiskFile> LiveSegment<F> {
     /// Has the file deleted after its last reader, since no manifest names it any more.
     pub fn leave(&self, leftovers: &Rc<Leftovers>) {
         *self.leftovers.borrow_mut() = Some(Rc::clone(leftovers));
+    }
+
+    /// Whether compaction, compression and indexing may take the segment. An object would come back to the disk.
+    pub fn is_rewritable(&self) -> bool {
+        self.is_settled.get() && !self.stored.is_object()
     }
 
     /// The segment's entry in a manifest.
@@ -127,6 +138,16 @@ impl<F: DiskFile> LiveSegment<F> {
         }
     }
 
+    /// Whether this is an object without a time within the bounds. A scan then does not need the tier.
+    pub fn is_object_outside(&self, bounds: &[Bound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
+        let Some((min, max)) = self.stored.time.filter(|_| self.stored.is_object()) else { return false };
+        let position = time.and_then(|time| schema.position_of(time));
+        bounds.iter().filter(|bound| Some(bound.column) == position).any(|bound| {
+            matches!(bound.min, Some(Value::Int(least)) if least > max)
+                || matches!(bound.max, Some(Value::Int(most)) if most < min)
+        })
+    }
+
     /// The reader of the file, which is opened at its first use.
     pub async fn reader<D: Disk<File = F>>(
         self: &Rc<Self>,
@@ -141,7 +162,8 @@ impl<F: DiskFile> LiveSegment<F> {
             None => {
                 let expected = SegmentExpectation { cluster, chunk, segment: self.stored.id() };
                 let pages = Rc::clone(self.pages.borrow_mut().get_or_insert_with(|| opened.pages.file()));
-                let reader = Rc::new(SegmentReader::open(disk, directory, expected).await?.cached(pages));
+                let file = opened.file(disk, (chunk, directory), self.stored.id(), self.stored.file_bytes).await?;
+                let reader = Rc::new(SegmentReader::of(file, expected).await?.cached(pages));
                 *self.reader.borrow_mut() = Some(Rc::clone(&reader));
                 reader
             }
@@ -156,7 +178,6 @@ impl<F: DiskFile> LiveSegment<F> {
         self.reader.take();
     }
 
-    #[cfg(test)]
     pub fn is_open(&self) -> bool {
         self.reader.borrow().is_some()
     }
@@ -164,7 +185,7 @@ impl<F: DiskFile> LiveSegment<F> {
 
 impl<F: DiskFile> Drop for LiveSegment<F> {
     fn drop(&mut self) {
-        if let Some(leftovers) = self.leftovers.take() {
+        if let Some(leftovers) = self.leftovers.take().filter(|_| !self.stored.is_object()) {
             leftovers.segments.borrow_mut().push(self.stored.id());
             leftovers.due.note_leftovers(leftovers.chunk);
         }
@@ -182,10 +203,24 @@ impl Leftovers {
 }
 
 impl<F: DiskFile> OpenSegments<F> {
-    pub fn new(bytes_max: usize, files_max: usize, page_bytes_max: usize) -> Self {
+    pub fn new(bytes_max: usize, files_max: usize, page_bytes_max: usize, objects: Option<Arc<dyn Objects>>) -> Self {
         let opened = OpenList { by_use: BTreeMap::new(), bytes: 0, uses: 0 };
         let pages = PageCache::new(page_bytes_max);
-        Self { pages, bytes_max, files_max: files_max.max(1), opened: RefCell::new(opened) }
+        Self { pages, objects, bytes_max, files_max: files_max.max(1), opened: RefCell::new(opened) }
+    }
+
+    /// Opens the file or the object of a segment, which has `bytes`.
+    pub async fn file<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        (chunk, directory): (ChunkId, &Path),
+        segment: SegmentId,
+        bytes: u64,
+    ) -> Result<SegmentFile<F>, EngineError> {
+        if is_object(segment) {
+            return SegmentFile::tiered(self.objects.as_ref(), Object { chunk, segment, bytes });
+        }
+        Ok(SegmentFile::Local(disk.open(&layout::segment_path(directory, segment)).await?))
     }
 
     /// Notes that the segment was used through this reader. Closes the least recently used segments until the others

@@ -43,6 +43,8 @@ pub struct MergeTarget {
     pub keys: Keys,
     /// Greatest commit timestamp that a planted bug erases; 0 without one.
     pub erased_upto: Ts,
+    /// The timestamp that all earlier commits get (R38).
+    pub merged_upto: Ts,
 }
 
 /// Rows of one row group, all columns of the table.
@@ -75,9 +77,9 @@ impl MergeTarget {
         Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
 
-    /// R31: a row keeps its commit timestamp. No reader needs one below the horizon, but a deletion may.
+    /// R31: no row gets a lower commit timestamp. No reader needs one below the horizon, but a deletion may.
     fn kept(&self, commit: Ts) -> u64 {
-        if commit <= self.erased_upto { 0 } else { commit.0 }
+        if commit <= self.erased_upto { 0 } else { commit.max(self.merged_upto).0 }
     }
 
     /// The table's columns, all nullable: rows from before a column became NOT NULL may have NULLs in it.

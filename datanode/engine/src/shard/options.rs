@@ -1,6 +1,7 @@
 //! Options of a shard, and the requests and answers of its chunks.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::durations::Durations;
@@ -10,6 +11,7 @@ use meridian_proto::{ChunkId, ClusterId, NodeId, ShardId, TableId, Ts};
 
 use super::pick::CompactionLimits;
 use crate::manifest::ManifestOwner;
+use crate::objects::Objects;
 use crate::record::SpecBody;
 use crate::replica::ReplicaLimits;
 use crate::scan::SortKey;
@@ -57,6 +59,8 @@ pub struct ShardOptions {
     /// Limits of the open segments: memory of their footers, and number of files.
     pub open_bytes_max: usize,
     pub open_files_max: usize,
+    /// The tier; `None` on a node without one.
+    pub objects: Option<Arc<dyn Objects>>,
 }
 
 impl ShardOptions {
@@ -91,6 +95,7 @@ impl ShardOptions {
             // A footer of the TSBS shape has 1 KiB a row group: 4 billion rows.
             open_bytes_max: 64 << 20,
             open_files_max: 1024,
+            objects: None,
         }
     }
 
@@ -148,7 +153,9 @@ pub struct ShardStatus {
     /// Rows in memory and in segments, whether a reader sees them or not.
     pub rows: u64,
     pub memtable_bytes: u64,
+    /// Bytes of the segments on the disk, and of those in the tier.
     pub segment_bytes: u64,
+    pub tiered_bytes: u64,
     pub wal_bytes: u64,
     /// Bytes of open segments' footers.
     pub footer_bytes: u64,

@@ -20,6 +20,9 @@ use crate::error::EngineError;
 
 /// Least time between two looks at a chunk whose deletions cannot be purged yet.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
+/// Histories after which a tiered chunk that is still being written is purged on each replica's disk. Until then a
+/// round may purge it, which a write would spoil (R39).
+const TIERED_HISTORIES: u32 = 3;
 
 /// The committed deletions that a purge takes.
 pub enum Purgeable {
@@ -102,6 +105,7 @@ impl<D: Disk> Inner<D> {
                 !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
             let due = match mark {
                 _ if state.awaits_purge() => Some((None, Purgeable::All)),
+                Some((since, _)) if state.awaits_round(since + self.options.history * TIERED_HISTORIES) => None,
                 Some((since, lsns)) if left == Some(Duration::ZERO) => Some((Some(since), Purgeable::Marked(lsns))),
                 _ => None,
             };
@@ -136,6 +140,19 @@ impl<D: Disk> ChunkState<D> {
     /// NULL.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
         !self.replica.state().deletions.has_committed() || !self.schema.is_narrowed_by(schema)
+    }
+
+    /// Whether the purge is left to a round, since the chunk has objects and no write after `limit`.
+    fn awaits_round(&self, limit: Instant) -> bool {
+        self.segments.iter().any(|segment| segment.stored.is_object())
+            && self.timers.written_at.is_none_or(|at| at < limit)
+    }
+
+    /// The deletions that were kept for their history.
+    pub fn expired_deletions(&self, now: Instant, history: Duration) -> Vec<Listed> {
+        let marked = self.timers.purge_mark.iter().filter(|(since, _)| now - *since >= history);
+        let listed = |lsn: &Lsn| Some((*lsn, self.replica.state().deletions.get(*lsn)?));
+        marked.flat_map(|(_, lsns)| lsns.iter()).filter_map(listed).collect()
     }
 
     /// The chunk's mark, which is set now if it has none. History counts from a deletion's commit and not from its

@@ -131,7 +131,7 @@ async fn load_manifests<D: Disk>(
         disk.sync_directory(&directory).await?;
         if let Some(manifest) = manifest::load(disk, &directory, owner).await? {
             // If a newer release has written segments, the newest segment is one of them.
-            if let Some(newest) = manifest.segments.iter().map(|segment| segment.segment).max() {
+            if let Some(newest) = manifest.segments.iter().filter(|of| !of.is_object()).map(|of| of.segment).max() {
                 SegmentReader::refuse_newer(disk, &directory, SegmentId(newest)).await?;
             }
             let state = ChunkState::restore(chunk, options, &manifest)
@@ -304,7 +304,9 @@ async fn sweep<D: Disk>(
         let state = chunk.state.borrow();
         // Runs that the log has discarded stay until the next manifest no longer names them.
         let all = state.segments.iter().chain(&state.files.garbage);
-        all.map(|segment| layout::segment_name(segment.stored.id())).collect()
+        all.filter(|segment| !segment.stored.is_object())
+            .map(|segment| layout::segment_name(segment.stored.id()))
+            .collect()
     };
     if let Some(missing) = named.iter().find(|name| !names.contains(name)) {
         return Err(EngineError::corruption(&directory.join(missing), 0, "the segment is missing"));

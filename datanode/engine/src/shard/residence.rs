@@ -59,7 +59,9 @@ impl<D: Disk> Shard<D> {
             return self.remove_chunk(spec.chunk).await;
         }
         let is_prepared = chunk.state.borrow().is_prepared_for(&spec.schema);
-        if !is_prepared && spec.replicas.is_led_by(inner.options.node) {
+        // Behind a pending tier record the purge may find its objects gone. The new schema then waits in the log.
+        let may_purge = !chunk.state.borrow().replica.has_pending_tier();
+        if !is_prepared && may_purge && spec.replicas.is_led_by(inner.options.node) {
             self.purge(spec.chunk).await?;
         }
         let body = Arc::new(spec.body());

@@ -104,11 +104,22 @@ impl<D: Disk> Inner<D> {
         self.log_local(id, epoch, Local::Receiving).await?;
         self.checked(self.disk.create_directory(&directory).await)?;
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
-        for segment in &manifest.segments {
+        for segment in &mut manifest.segments {
             let source =
                 SegmentExpectation { cluster: image.source.cluster, chunk: image.source.chunk, segment: segment.id() };
-            self.receive_relabelled(spec, (name.join(layout::segment_name(segment.id())), source), segment, &mut parts)
-                .await?;
+            if segment.is_object() {
+                // An object comes back as a file, since the tier that had it may be another cluster's (R40).
+                manifest.bitmaps.retain(|bitmaps| bitmaps.segment != segment.segment);
+                segment.segment = manifest.segment_next;
+                manifest.segment_next += 1;
+            }
+            self.receive_relabelled(
+                spec,
+                (name.join(layout::segment_name(source.segment)), source),
+                segment,
+                &mut parts,
+            )
+            .await?;
         }
         let received: Vec<SegmentId> = manifest.segments.iter().map(SegmentV2::id).collect();
         manifest.cut(image.cut);
@@ -135,7 +146,8 @@ impl<D: Disk> Inner<D> {
     ) -> Result<(), Refusal> {
         let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was given up", spec.chunk));
         let Some(ImagePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
-        let label = Label { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk };
+        let label =
+            Label { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk, segment: segment.id() };
         let mut relabel = Relabel::try_new(name, source, Some(label), (&tail, segment.file_bytes))?;
         let directory = layout::chunk_directory(&self.options.directory, spec.chunk);
         let (file, mut position) = (self.disk.create(&layout::segment_path(&directory, segment.id())).await?, 0);

@@ -27,6 +27,7 @@ use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::manifest::{CompressionV2, ManifestV3, SegmentV2, validate_rewrite};
+use crate::objects::{self, Objects};
 use crate::order::{Keys, RowOrder, sorted_rows};
 use crate::pace::{breathe, wait_at_most};
 use crate::replica::planted::{Bug, erases_commits, is_planted};
@@ -55,6 +56,8 @@ pub enum RowEdit {
     Keep,
     /// The rows of these deletions are left out.
     Purge(Rc<[Rc<Deletion>]>),
+    /// The same, and the new files get numbers of objects.
+    Tier(Rc<[Rc<Deletion>]>, Arc<dyn Objects>),
     /// Rows of the only input get their erased commit timestamps back.
     Restamp(Rc<Restamped>),
     /// These rows of the only input are left out. They are sorted, by row group.
@@ -78,7 +81,7 @@ impl<D: Disk> Rewrite<D> {
     }
 
     fn purged(&self) -> &[Rc<Deletion>] {
-        if let RowEdit::Purge(deletions) = &self.edit { deletions } else { &[] }
+        if let RowEdit::Purge(deletions) | RowEdit::Tier(deletions, _) = &self.edit { deletions } else { &[] }
     }
 }
 
@@ -189,6 +192,9 @@ impl<D: Disk> Inner<D> {
         if !self.life.is_running() {
             return Err(EngineError::Interrupted("the shard closes"));
         }
+        if chunk.state.borrow().replica.has_ripe_tier() {
+            return Err(EngineError::Interrupted("the chunk is tiered"));
+        }
         if self.is_memory_short() {
             wait_at_most(self.memory.freed.next(), STAND_BACK).await;
         }
@@ -227,6 +233,8 @@ struct Work<'a, D: Disk> {
     /// The chunk's sort key.
     sort: SortKey,
     order: &'a RowOrder,
+    /// The tier that the last round's segments are for.
+    tier: Option<&'a dyn Objects>,
     /// Segments whose files were begun.
     begun: RefCell<Vec<SegmentId>>,
     /// Number of deleted rows of the inputs that are left out.
@@ -241,10 +249,16 @@ impl<'a, D: Disk> Work<'a, D> {
         Ok(Self {
             inner,
             chunk: &rewrite.chunk,
-            target: MergeTarget { schema, keys, erased_upto: planted_erasure(&state, rewrite.purged()) },
+            target: MergeTarget {
+                schema,
+                keys,
+                erased_upto: planted_erasure(&state, rewrite.purged()),
+                merged_upto: state.replica.state().merged_upto(),
+            },
             table: state.table,
             sort: state.sort.clone(),
             order: &rewrite.order,
+            tier: if let RowEdit::Tier(_, objects) = &rewrite.edit { Some(objects.as_ref()) } else { None },
             begun: RefCell::default(),
             left_out: Cell::new(0),
         })
@@ -287,13 +301,13 @@ impl<'a, D: Disk> Work<'a, D> {
             while !sources.is_empty() {
                 let cursors = self.open_fitting(&mut sources).await?;
                 if sources.is_empty() && merged.is_empty() {
-                    return self.write_merged(Merge::new(&self.target, cursors), SEGMENT_ROWS).await;
+                    return self.write_merged(Merge::new(&self.target, cursors), true).await;
                 }
                 if cursors.len() == 1 {
                     merged.extend(cursors.into_iter().map(Cursor::into_source));
                     continue;
                 }
-                for summary in self.write_merged(Merge::new(&self.target, cursors), usize::MAX).await? {
+                for summary in self.write_merged(Merge::new(&self.target, cursors), false).await? {
                     merged.push_back(self.reopen(summary.segment).await?);
                 }
             }
@@ -325,8 +339,9 @@ impl<'a, D: Disk> Work<'a, D> {
     async fn write_merged(
         &self,
         mut merge: Merge<'_, D::File>,
-        rows_max: usize,
+        is_last_round: bool,
     ) -> Result<Vec<SegmentSummary>, EngineError> {
+        let rows_max = if is_last_round { SEGMENT_ROWS } else { usize::MAX };
         let mut written = Vec::new();
         while !merge.is_done() {
             let rows = stream::unfold((&mut merge, 0), |(merge, count)| async move {
@@ -341,7 +356,7 @@ impl<'a, D: Disk> Work<'a, D> {
                 Some((next, (merge, count)))
             });
             let rows = rows.boxed_local();
-            written.push(self.write(rows).await?);
+            written.push(self.write(rows, self.tier.filter(|_| is_last_round)).await?);
         }
         Ok(written)
     }
@@ -349,8 +364,9 @@ impl<'a, D: Disk> Work<'a, D> {
     async fn write(
         &self,
         rows: impl stream::Stream<Item = Result<SegmentRows, EngineError>> + Unpin,
+        tier: Option<&dyn Objects>,
     ) -> Result<SegmentSummary, EngineError> {
-        let segment = self.chunk.state.borrow_mut().take_segment();
+        let segment = tier.map_or_else(|| self.chunk.state.borrow_mut().take_segment(), objects::new_number);
         let identity = (self.table, self.chunk.id, segment);
         let (spec, limits) = self.inner.plan_segment(identity, &self.target.schema, &self.sort, self.order);
         self.begun.borrow_mut().push(segment);
@@ -396,7 +412,7 @@ impl<'a, D: Disk> Work<'a, D> {
             self.inner.give_way(self.chunk).await?;
             gathered(arrow, groups, rows).map_err(rows_error)
         });
-        self.write(rows.boxed_local()).await
+        self.write(rows.boxed_local(), None).await
     }
 }
 

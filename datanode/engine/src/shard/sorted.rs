@@ -382,6 +382,7 @@ impl<D: Disk> Reading<D> {
             self.statistics.segments_pruned += 1;
         } else {
             self.statistics.segments_scanned += 1;
+            self.statistics.segments_tiered += u64::from(segment.stored.is_object());
         }
         Ok(pieces)
     }

@@ -93,8 +93,9 @@ impl<D: Disk> ScanStream<D> {
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let fields: Vec<_> =
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
-        let (seen, unseen): (Vec<_>, Vec<_>) =
-            state.segments.iter().cloned().partition(|segment| segment.may_be_seen(&view));
+        let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
+            segment.may_be_seen(&view) && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
+        });
         let deletions = state.chunk_deletions();
         let sought = inner.indexes_of(state.table).sought(&scan, &state.sort, &schema);
         drop(state);
@@ -323,6 +324,7 @@ impl<D: Disk> ScanStream<D> {
             return Ok(());
         }
         self.statistics.segments_scanned += 1;
+        self.statistics.segments_tiered += u64::from(segment.stored.is_object());
         self.pieces.extend(pieces);
         Ok(())
     }

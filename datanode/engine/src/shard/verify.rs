@@ -56,7 +56,7 @@ impl<D: Disk> Inner<D> {
         }
         // The references are weak, so that a slow pass keeps no files that compaction has replaced.
         let segments: Vec<_> = chunk.state.borrow().segments.iter().map(Rc::downgrade).collect();
-        for segment in segments.iter().filter_map(Weak::upgrade) {
+        for segment in segments.iter().filter_map(Weak::upgrade).filter(|segment| !segment.stored.is_object()) {
             self.verify_segment(chunk.id, segment.stored.id(), pace).await?;
         }
         Ok(())

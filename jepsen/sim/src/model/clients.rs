@@ -11,6 +11,7 @@ use meridian_engine::{
     Undo, Want, Write, WriteMode,
 };
 use meridian_proto::rows::encode_rows;
+use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
 use super::counts::{Change, Found, Read};
@@ -217,6 +218,10 @@ impl World {
                 self.count(Activity::EndedSnapshot);
                 Ok(None)
             }
+            Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
+                self.count(Activity::ReadDuringOutage);
+                Ok(None)
+            }
             Err(refusal) => Err(refused(refusal)),
         }
     }
@@ -280,6 +285,9 @@ impl World {
             let next = if let Some(sorted) = &mut sorted { sorted.next().await } else { stream.next().await };
             let Some(batch) = next else { break };
             rows.extend(definition.rows(&batch?));
+        }
+        if stream.statistics().segments_tiered > 0 {
+            self.count(Activity::TieredRead);
         }
         if stream.statistics().row_groups_filtered > 0 {
             self.count(Activity::FilteredRowGroup);

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all, pending, select_all, try_join_all};
@@ -10,7 +11,9 @@ use futures::{FutureExt, stream};
 use meridian_engine::pace::executor;
 use meridian_engine::replica::Outgoing;
 use meridian_engine::segment::SegmentLimits;
-use meridian_engine::{CompactionLimits, CompressionOrder, CopyPart, OrderBy, Shard, ShardOptions, SimulatedDisk};
+use meridian_engine::{
+    CompactionLimits, CompressionOrder, CopyPart, Objects, OrderBy, Shard, ShardOptions, SimulatedDisk,
+};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal};
 
@@ -46,6 +49,7 @@ impl World {
     pub async fn run(&self, mut disks: [SimulatedDisk; 2], lives: u64) -> Result<(), String> {
         for life in 0..=lives {
             let (is_first, is_last) = (self.epoch() == Epoch(0), life == lives);
+            self.reset_tier();
             self.appoint(life > 0 && !is_last && self.one_in(3));
             let running = Life::start(self, &disks).await?;
             let lived = if is_last { running.heal().await } else { running.live(is_first).await };
@@ -87,6 +91,7 @@ impl World {
         ShardOptions {
             cluster: self.cluster,
             node,
+            objects: self.tier.as_ref().map(|tier| Arc::clone(&tier.objects) as Arc<dyn Objects>),
             history: HISTORY_MIN + Duration::from_millis(self.random(3000)),
             flush_age: Duration::from_millis(200 + self.random(8000)),
             staged_bytes_max: [1 << 10, 1 << 20][self.random(2) as usize],
@@ -137,7 +142,8 @@ impl<'a> Life<'a> {
         let writers = try_join_all((0..writers).map(|_| self.write(busy))).map(|written| written.map(drop));
         let readers = (0..readers).map(|_| self.read().boxed_local());
         let maintenance = self.shards.iter().map(|shard| self.keep_up(shard).boxed_local());
-        select_all(maintenance.chain(readers).chain([writers.boxed_local(), self.alter().boxed_local()])).await.0
+        let others = [writers.boxed_local(), self.alter().boxed_local(), world.tend_tier(self.primary()).boxed_local()];
+        select_all(maintenance.chain(readers).chain(others)).await.0
     }
 
     /// Ends all transactions, and waits until both replicas are in sync.
@@ -247,7 +253,7 @@ impl<'a> Life<'a> {
 
     async fn write(&self, chunks: &[ChunkId]) -> Result<(), String> {
         for _ in 0..TRANSACTIONS {
-            while self.world.is_claimed.get() {
+            while self.world.is_claimed.get() || self.world.tier.as_ref().is_some_and(|tier| tier.is_quiet.get()) {
                 executor::sleep(LOOK_EVERY).await;
             }
             self.world.transact(self.primary(), chunks).await?;
@@ -291,8 +297,10 @@ impl<'a> Life<'a> {
                 }
                 _ => Ok(()),
             };
+            // A tier record interrupts rewrites, and until it arrives a backup may name objects that are gone.
+            let is_overtaken = world.tier.is_some() && (!is_primary || matches!(done, Err(Refusal::Unavailable(_))));
             // A follower's replica may be absent, or give way to a copy.
-            if is_primary || world.replicas.borrow().in_sync.len() == NODES.len() {
+            if !is_overtaken && (is_primary || world.replicas.borrow().in_sync.len() == NODES.len()) {
                 done.map_err(refused)?;
             }
         }
@@ -315,7 +323,13 @@ impl<'a> Life<'a> {
                 .definition
                 .set(Definition { extra: old.extra + u16::from(!adds), added: old.added + u16::from(adds) });
             for chunk in &world.chunks {
-                self.primary().open_chunk(world.spec(*chunk)).await.map_err(refused)?;
+                let open = async || self.primary().open_chunk(world.spec(*chunk)).await;
+                match open().await {
+                    // A tier record has interrupted the purge.
+                    Err(Refusal::Unavailable(_)) if world.tier.is_some() => open().await,
+                    opened => opened,
+                }
+                .map_err(refused)?;
             }
             world.is_claimed.set(false);
             world.count(if adds { Activity::AddedColumn } else { Activity::DroppedColumn });

@@ -2,12 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor;
-use meridian_engine::{ChunkSpec, Indexes, Shard, SimulatedDisk};
+use meridian_engine::{ChunkSpec, Indexes, Shard, SimulatedDisk, SimulatedObjects};
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, Sequence, TableId, TransactionId, Ts};
+use meridian_proto::{
+    ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, SegmentId, Sequence, TableId, TransactionId, Ts,
+};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -55,6 +58,16 @@ pub enum Activity {
     EarlierRestore,
     InterruptedRestore,
     RefusedImage,
+    Round,
+    /// A round ended without a record, since the chunk was written.
+    SpoiledRound,
+    /// A round ended because the store was down, or had lost or garbled an object.
+    FailedUpload,
+    TieredRead,
+    /// A read needed the store while it was down.
+    ReadDuringOutage,
+    RaisedFloor,
+    CollectedObject,
 }
 
 pub type Counts = BTreeMap<Activity, u64>;
@@ -76,6 +89,15 @@ pub struct Open {
     pub is_ending: bool,
 }
 
+/// The store of the tier. It outlives crashes.
+pub struct Tier {
+    pub objects: Arc<SimulatedObjects>,
+    /// Whether new transactions wait, so that a round can begin.
+    pub is_quiet: Cell<bool>,
+    /// Garbage that a collector has found, and deletes later: perhaps when its node is no primary any more.
+    pub garbage: RefCell<Vec<(ChunkId, SegmentId)>>,
+}
+
 pub struct World {
     random: RefCell<ChaCha8Rng>,
     oracle: Cell<u64>,
@@ -85,6 +107,8 @@ pub struct World {
     pub chunks: Vec<ChunkId>,
     /// `None` in a run without backups.
     pub backups: Option<Backups>,
+    /// `None` in a run without a tier.
+    pub tier: Option<Tier>,
     /// The replicas of every chunk.
     pub replicas: RefCell<ReplicaSet>,
     pub definition: Cell<Definition>,
@@ -111,6 +135,7 @@ impl World {
             cluster: ClusterId(9),
             chunks: if backups.is_some() { vec![ChunkId(7), ChunkId(8)] } else { vec![ChunkId(7)] },
             backups,
+            tier: None,
             replicas: RefCell::new(ReplicaSet { in_sync: NODES.into(), wanted: NODES.into(), ..alone }),
             definition: Cell::new(Definition { extra: 1, added: 0 }),
             is_claimed: Cell::new(false),
@@ -122,6 +147,12 @@ impl World {
             counts: RefCell::default(),
             random: RefCell::new(random),
         }
+    }
+
+    pub fn with_tier(self) -> Self {
+        let objects = Arc::new(SimulatedObjects::new(self.random(u64::MAX)));
+        objects.set_flawed(self.backups.is_none());
+        Self { tier: Some(Tier { objects, is_quiet: Cell::new(false), garbage: RefCell::default() }), ..self }
     }
 
     /// A new cluster whose catalog and model are this one's at `cut`. Its chunks have one replica, and no rows yet.

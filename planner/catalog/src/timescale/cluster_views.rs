@@ -37,7 +37,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 13] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 14] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -128,6 +128,13 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 13] = [
         name: "statements",
         columns: load_views::statement_columns,
         rows: |catalog| load_views::statement_rows(catalog).map(Ok).boxed(),
+    },
+    ClusterView {
+        oid: 15_986,
+        schema: MERIDIAN_INFORMATION,
+        name: "tiered_chunks",
+        columns: tiered_columns,
+        rows: |catalog| tiered_rows(catalog).boxed(),
     },
 ];
 
@@ -220,6 +227,23 @@ fn placement_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Op
         count(catalog.view.group(table.group)?.replication_factor.into()),
     ]);
     Some(row)
+}
+
+fn tiered_columns() -> Columns {
+    let own = [("tiered_rows", Int8), ("tiered_bytes", Int8), ("local_rows", Int8), ("local_bytes", Int8)];
+    OF_CHUNK.into_iter().chain(own).collect()
+}
+
+async fn tiered_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let mut rows = Vec::new();
+    for table in catalog.tables().into_iter().filter(|table| table.hypertable().is_some()) {
+        for (id, sizes) in catalog.sizes_of(&table).await?.into_iter().filter(|(_, sizes)| sizes.tiered_bytes > 0) {
+            let Some(chunk) = catalog.view.chunk(id) else { continue };
+            let counts = [sizes.tiered_rows, sizes.tiered_bytes, sizes.rows - sizes.tiered_rows, sizes.bytes];
+            rows.push(of_chunk(&table, chunk).into_iter().chain(counts.map(count)).collect());
+        }
+    }
+    Ok(rows)
 }
 
 fn node_columns() -> Columns {

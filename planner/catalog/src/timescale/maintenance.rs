@@ -1,5 +1,5 @@
 //! Functions about whole chunks, which ask data nodes: `compress_chunk`, `decompress_chunk`, `recompress_chunk`,
-//! `hypertable_size`, `approximate_row_count`. They are asynchronous functions, and may occur anywhere in a plan.
+//! `tier_chunk`, `hypertable_size`, `approximate_row_count`. They are asynchronous, and may occur anywhere in a plan.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -41,6 +41,7 @@ const CHUNKS_AT_A_TIME: usize = 8;
 enum Kind {
     Maintain(MaintenanceCall),
     HypertableSize,
+    TieredSize,
     /// `pg_table_size` or a similar function, by name.
     RelationSize(&'static str, Counted),
     ApproximateRowCount,
@@ -60,6 +61,7 @@ enum MaintenanceCall {
     Compress,
     Decompress,
     Recompress,
+    Tier,
 }
 
 /// The function of that name for a statement; `None` for other names.
@@ -68,6 +70,8 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
         "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => Kind::HypertableSize,
+        "tier_chunk" => Kind::Maintain(MaintenanceCall::Tier),
+        "hypertable_tiered_size" => Kind::TieredSize,
         "pg_database_size" => Kind::DatabaseSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
         "pg_relation_size" => Kind::RelationSize("pg_relation_size", Counted::Own),
@@ -93,6 +97,8 @@ impl Kind {
             Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
+            Self::Maintain(MaintenanceCall::Tier) => "tier_chunk",
+            Self::TieredSize => "hypertable_tiered_size",
             Self::DatabaseSize => "pg_database_size",
             Self::RelationSize(name, _) => name,
             Self::ApproximateRowCount => "approximate_row_count",
@@ -102,6 +108,7 @@ impl Kind {
     fn parameters(self) -> usize {
         match self {
             Self::Maintain(MaintenanceCall::Compress) => 3,
+            Self::Maintain(MaintenanceCall::Tier) => 1,
             Self::Maintain(_) => 2,
             _ => 1,
         }
@@ -252,7 +259,8 @@ impl Call {
         let Some((relation, flags)) = arguments else { return Ok(Answer::Null) };
         match self.kind {
             Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
-            Kind::HypertableSize => self.hypertable_size(&relation).await,
+            Kind::HypertableSize => self.hypertable_size(&relation, |sizes| sizes.bytes).await,
+            Kind::TieredSize => self.hypertable_size(&relation, |sizes| sizes.tiered_bytes).await,
             Kind::DatabaseSize => self.database_size(&relation).await,
             Kind::RelationSize(_, counted) => self.relation_size(&relation, counted).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
@@ -276,6 +284,7 @@ impl Call {
             MaintenanceCall::Compress => self.compress(table, chunk, is_lenient, is_anew).await,
             MaintenanceCall::Decompress => self.decompress(table, chunk, is_lenient).await,
             MaintenanceCall::Recompress => self.recompress(table, chunk, is_lenient).await,
+            MaintenanceCall::Tier => self.tier(table, chunk).await,
         }
     }
 
@@ -329,6 +338,14 @@ impl Call {
         Ok(Answer::Null)
     }
 
+    async fn tier(&self, table: &Table, chunk: &Chunk) -> Result<Answer, SqlError> {
+        if !self.catalog.maintenance.maintain(chunk.id, Maintenance::Tier).await?.changed {
+            let message = format!("chunk \"{}\" has no rows outside of the tier", name_of(table, chunk).name());
+            self.tell(SUCCESSFUL_COMPLETION, message, true)?;
+        }
+        Ok(chunk_answer(table, chunk))
+    }
+
     /// Reports a message as a notice or as an error.
     fn tell(&self, sqlstate: &str, message: String, as_notice: bool) -> Result<(), SqlError> {
         if !as_notice {
@@ -340,11 +357,11 @@ impl Call {
     }
 
     /// The size of a hypertable. NULL for other relations, as in TimescaleDB, which sums over no rows then.
-    async fn hypertable_size(&self, relation: &str) -> Result<Answer, SqlError> {
+    async fn hypertable_size(&self, relation: &str, bytes: fn(&ChunkSizes) -> u64) -> Result<Answer, SqlError> {
         match self.catalog.relation(relation)? {
             Relation::Table(table) if table.hypertable().is_some() => {
                 let sizes = self.catalog.sizes_of(&table).await?;
-                Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
+                Ok(Answer::Count(sizes.values().map(bytes).sum()))
             }
             _ => Ok(Answer::Null),
         }

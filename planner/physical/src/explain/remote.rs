@@ -104,6 +104,8 @@ fn measured(shards: &[&Traffic], shows_reads: bool) -> Vec<(&'static str, Value)
         ("segments scanned", sum(|shard| shard.remote().segments_scanned)),
         ("segments pruned", sum(|shard| shard.remote().segments_pruned)),
     ];
+    let tiered = sum(|shard| shard.remote().segments_tiered);
+    counts.extend((tiered > 0).then_some(("tiered segments scanned", tiered)));
     if shows_reads {
         counts.push(("row groups scanned", sum(|shard| shard.remote().row_groups_scanned)));
         counts.push(("row groups pruned", sum(|shard| shard.remote().row_groups_pruned)));

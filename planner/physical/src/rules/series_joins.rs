@@ -189,7 +189,7 @@ fn on_shards(outer: &Side<'_>, inner: &Side<'_>, on: &SeriesCondition) -> Result
     let (space, inner_space) = (space_of(outer.scan.table()), space_of(inner.scan.table()));
     let sql_type = |side: &Side<'_>, column| side.scan.table().schema.column(column).map(|of| of.sql_type.clone());
     let is_alike = |(of_outer, of_inner): (&SpaceDimension, &SpaceDimension)| {
-        of_outer.cells == of_inner.cells && sql_type(outer, of_outer.column) == sql_type(inner, of_inner.column)
+        sql_type(outer, of_outer.column) == sql_type(inner, of_inner.column)
     };
     let dimension = |(of_outer, of_inner): &(Arc<dyn PhysicalExpr>, Arc<dyn PhysicalExpr>)| {
         let dimension = dimension_of(outer.scan, &outer.rows, of_outer)?;

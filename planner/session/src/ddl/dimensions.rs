@@ -1,5 +1,5 @@
-//! `add_dimension` and `set_number_partitions`. A space key stays in one slot for all times, so only an empty
-//! hypertable gets other slots. A later number of partitions and further range dimensions are only recorded.
+//! `add_dimension` and `set_number_partitions`. An empty hypertable gets the new slots for all times, any other for the
+//! times that have no chunk yet (R41). Further range dimensions are only recorded.
 
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use meridian_proto::sqlstate::{
     DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
 };
+use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::hypertable::{Seals, check_range_type, interval_of};
@@ -53,10 +54,9 @@ impl Session {
         match (dimension.division, self.has_rows(&table, &snapshot, cancel).await?) {
             (_, true) if call.added.is_some() => return Err(not_empty(&table)),
             (_, true) => {
-                let (name, slots) = (&table.name, table.space_cells().iter().product::<u32>());
-                let message =
-                    format!("hypertable \"{name}\" has rows and keeps its {slots} slots, also for new chunks");
-                self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+                // A running writer would fail with the old schema version.
+                self.lock_definition(&table, LockMode::ShareRowExclusive, &catalog, cancel).await?;
+                self.change_later_slots(&table, &changed.declared)?;
             }
             (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &snapshot, cancel).await?,
             (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
@@ -74,17 +74,27 @@ impl Session {
         snapshot: &StatementSnapshot,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let hashed = |of: &Dimension| match of.division {
-            Division::Partitions(count) => Some((column_name(table, of.column), Some(count))),
-            Division::Interval(_) => None,
-        };
-        let change = DimensionChange::Space(dimensions.iter().filter_map(hashed).collect());
+        let change = DimensionChange::Space(hashed(table, dimensions));
         if !self.open_mut()?.overlay().created.contains(&table.id) {
             self.open_mut()?.overlay_mut().repartitioned.push(table.id);
             return self.keep(command(table, change, vec![]));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
         self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)
+    }
+
+    /// Gives the times without chunks the slots of these dimensions, at the commit.
+    fn change_later_slots(&mut self, table: &Table, dimensions: &[Dimension]) -> Result<(), SqlError> {
+        let space = hashed(table, dimensions);
+        let slots = space.iter().filter_map(|(_, count)| *count).fold(1_u32, u32::saturating_mul);
+        if space.iter().filter_map(|(_, count)| *count).ne(table.space_cells()) {
+            let message = format!(
+                "hypertable \"{}\" gets {slots} slots for the chunk intervals that have no chunk yet",
+                table.name
+            );
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        }
+        self.keep(command(table, DimensionChange::Slots(space), vec![]))
     }
 
     /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
@@ -125,6 +135,15 @@ impl Session {
 fn command(table: &Table, change: DimensionChange, sealed: Seals) -> Command {
     let (namespace, table) = (table.namespace.clone(), table.name.clone());
     Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed })
+}
+
+/// The hash dimensions by name, with their numbers of partitions.
+fn hashed(table: &Table, dimensions: &[Dimension]) -> Vec<(String, Option<u32>)> {
+    let named = |of: &Dimension| match of.division {
+        Division::Partitions(count) => Some((column_name(table, of.column), Some(count))),
+        Division::Interval(_) => None,
+    };
+    dimensions.iter().filter_map(named).collect()
 }
 
 fn not_empty(table: &Table) -> SqlError {

@@ -332,6 +332,7 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
         time_column: columns[0],
         chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
         past_intervals: vec![],
+        past_slots: vec![],
         integer_now: None,
         space,
         declared: vec![],

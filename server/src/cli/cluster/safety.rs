@@ -22,11 +22,12 @@ pub fn text(status: &wire::StatusResponse) -> String {
         0 => String::new(),
         count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
     };
+    let narrow: String = placement.narrow_tables.iter().map(narrow_lines).collect();
     let (live, all) = status.voters();
     let access = if status.may_lose_access_node() { "yes" } else { "no" };
     format!(
         "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
-         {damage}\n\
+         {damage}{narrow}\n\
          May any one data node be lost now?    {data}\n\
          May any one access node be lost now?  {access}, voters alive: {live} of {all}\n"
     )
@@ -40,11 +41,47 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "unavailable": placement.unavailable,
         "damaged_copies": placement.damaged.len(),
         "moves": placement.move_count,
+        "tables_with_few_slots": placement.narrow_tables.iter().map(narrow_json).collect::<Vec<_>>(),
         "balancing_paused": placement.is_balancing_paused,
         "nodes_with_last_copies": last_holders(placement),
         "may_lose_data_node": placement.may_lose_data_node(),
         "may_lose_access_node": status.may_lose_access_node(),
     })
+}
+
+fn narrow_lines(table: &wire::NarrowTable) -> String {
+    let wire::NarrowTable { database, slots, shards, .. } = table;
+    let (name, database, statement) = (path(table), quoted(database), widening(table));
+    // A name may hold control characters, which a terminal would obey.
+    let [name, database, statement] = [name, database, statement].map(|text| text.replace(char::is_control, "?"));
+    format!("slots    {name} has {slots} for {shards} shards; in database {database} run:\n         {statement}\n")
+}
+
+fn narrow_json(table: &wire::NarrowTable) -> Value {
+    serde_json::json!({
+        "database": table.database,
+        "table": path(table),
+        "slots": table.slots,
+        "shards": table.shards,
+        "statement": widening(table),
+    })
+}
+
+fn path(table: &wire::NarrowTable) -> String {
+    format!("{}.{}", quoted(&table.namespace), quoted(&table.name))
+}
+
+/// A name as `regclass` reads it, which knows no keywords.
+fn quoted(name: &str) -> String {
+    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_');
+    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// The statement that gives the table enough slots.
+fn widening(table: &wire::NarrowTable) -> String {
+    let [name, column] = [path(table), table.column.clone()].map(|text| text.replace('\'', "''"));
+    format!("SELECT set_number_partitions('{name}', {}, '{column}');", table.partitions)
 }
 
 fn last_holders(placement: &wire::PlacementStatus) -> Vec<u64> {

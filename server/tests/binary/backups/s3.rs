@@ -1,4 +1,4 @@
-//! Backups on a real S3 server, which `.ci/setup` brings.
+//! Backups and the tier on a real S3 server, which `.ci/setup` brings.
 
 use std::process::{Child, Command, Stdio};
 
@@ -6,6 +6,7 @@ use nix::sys::signal::Signal;
 
 use super::faults::{ROWS, fill};
 use crate::common::{Node, NodeSpec, Port, signal_child, until};
+use crate::tiering;
 
 const KEY_ID: &str = "key-of-the-test";
 const SECRET: &str = "secret-of-the-test";
@@ -35,6 +36,8 @@ impl Server {
         let settings = [
             "backup.url=s3://bucket/a/prefix".to_owned(),
             format!("backup.timeout={timeout}"),
+            "tier.url=s3://bucket/a/prefix".to_owned(),
+            format!("tier.timeout={timeout}"),
             format!("s3.endpoint=http://{}", self.port.address()),
         ];
         let flags = settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]).collect();
@@ -89,4 +92,28 @@ async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
     let _ = (server.process.kill(), server.process.wait());
     assert_eq!(sql.fail("CALL backup_cluster()").await.0, "58030");
     assert_eq!(sql.one("SELECT count(*), sum(time) FROM copy").await, expected);
+}
+
+#[tokio::test]
+async fn tiered_chunks_lie_on_s3_and_a_server_that_hangs_holds_back_no_other_query() {
+    let server = Server::start().await;
+    let mut node = server.node("node", SECRET, "3s");
+    let sql = node.connect().await;
+    tiering::fill(&sql, 1).await;
+    // One object takes several requests.
+    sql.run("CREATE TABLE w (time int NOT NULL, a uuid, b uuid); SELECT create_hypertable('w', 'time', chunk_time_interval => 1000000)").await;
+    sql.run("INSERT INTO w SELECT n, gen_random_uuid(), gen_random_uuid() FROM generate_series(1, 300000) n").await;
+    let ends = "SELECT min(a::text), max(b::text) FROM w";
+    let expected = sql.one(ends).await;
+    sql.wait_for("SELECT count(tier_chunk(chunk)) FROM show_chunks('w') chunk", &["1"]).await;
+
+    signal_child(server.process.id(), Signal::SIGSTOP);
+    let other = node.connect().await;
+    let (refusal, local) = tokio::join!(sql.fail(ends), other.one(tiering::SUMS));
+    assert_eq!((refusal.0.as_str(), local.as_str()), ("57P03", "4000|4000"));
+    assert!(node.is_running());
+    signal_child(server.process.id(), Signal::SIGCONT);
+    sql.wait_for(ends, &[&expected]).await;
+    sql.wait_for(tiering::TIER_ALL, &["4"]).await;
+    assert_eq!(sql.one(tiering::SUMS).await, "4000|4000");
 }

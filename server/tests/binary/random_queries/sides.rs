@@ -63,7 +63,7 @@ pub fn setup() -> Vec<Setup> {
     let bucket = "CREATE FUNCTION time_bucket(interval, timestamptz) RETURNS timestamptz IMMUTABLE \
                   RETURN date_bin($1, $2, '2000-01-03 00:00+00')";
     let tables = SIDES.iter().enumerate().flat_map(|(salt, side)| side.setup(salt));
-    // The table then names four slots, like the others, and keeps its three.
+    // The table then has four slots, like the others, but its chunks keep their three.
     let resliced = Setup::Meridian("SELECT set_number_partitions('resliced', 4)".to_owned());
     tables.chain([resliced, Setup::Postgres(bucket.to_owned())]).collect()
 }

@@ -140,7 +140,10 @@ fn a_flipped_bit_of_a_filter_is_damage_for_readers_scrubs_and_backups() {
 }
 
 fn relabeled(bytes: &[u8]) -> Result<Vec<u8>, EngineError> {
-    let (length, label) = (bytes.len() as u64, Label { cluster: CLUSTER, table: TableId(1), chunk: ChunkId(99) });
+    let (length, label) = (
+        bytes.len() as u64,
+        Label { cluster: CLUSTER, table: TableId(1), chunk: ChunkId(99), segment: EXPECTED.segment },
+    );
     let tail = &bytes[Relabel::footer_offset(&file_path(), EXPECTED, (bytes, length))? as usize..];
     Relabel::try_new(file_path(), EXPECTED, Some(label), (tail, length))?.pass(bytes)
 }

@@ -76,7 +76,10 @@ impl<D: Disk> Part<D> {
 
     /// Segments that may have visible rows, and the number of the others.
     pub fn segments(&self) -> (Vec<Rc<LiveSegment<D::File>>>, u64) {
-        let seen: Vec<_> = self.segments.iter().filter(|segment| segment.may_be_seen(&self.view)).cloned().collect();
+        let (mut seen, time) = (self.segments.clone(), self.chunk.state.borrow().sort.time);
+        seen.retain(|segment| {
+            segment.may_be_seen(&self.view) && !segment.is_object_outside(&self.bounds, &self.schema, time)
+        });
         let unseen = self.segments.len() - seen.len();
         (seen, unseen as u64)
     }

@@ -1,11 +1,11 @@
-//! Policies: jobs that drop or compress old chunks, or refresh a continuous aggregate. A policy's procedure can also be
-//! called by itself. Messages and defaults are TimescaleDB's (`tsl/src/bgw_policy`).
+//! Policies: jobs that drop, compress or tier old chunks, or refresh a continuous aggregate. A policy's procedure can
+//! also be called by itself. Messages and defaults are TimescaleDB's (`tsl/src/bgw_policy`).
 
 use std::sync::Arc;
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::{CatalogView, Maintenance};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::environment::Environment;
@@ -17,7 +17,9 @@ use meridian_planner_syntax::statements::continuous::{Batches, Refresh};
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Chunk, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
-use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{
+    DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, UNDEFINED_OBJECT,
+};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{JobId, SqlType, TableId, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
@@ -46,6 +48,7 @@ const US_PER_HOUR: i64 = 3_600_000_000;
 pub(crate) enum Policy {
     Retention,
     Compression,
+    Tiering,
     Refresh,
     /// Has nothing to do, since segments are always sorted.
     Reorder,
@@ -58,7 +61,7 @@ impl Policy {
     pub(super) fn of_procedure(name: &str) -> Option<Self> {
         let name = name.strip_prefix("_timescaledb_functions.").unwrap_or(name);
         let name = name.strip_prefix("_timescaledb_internal.").unwrap_or(name);
-        [Self::Retention, Self::Compression, Self::Refresh, Self::Reorder, Self::Compaction]
+        [Self::Retention, Self::Compression, Self::Tiering, Self::Refresh, Self::Reorder, Self::Compaction]
             .into_iter()
             .find(|policy| policy.procedure() == name)
     }
@@ -67,6 +70,7 @@ impl Policy {
         match self {
             Self::Retention => "policy_retention",
             Self::Compression => "policy_compression",
+            Self::Tiering => "policy_tiering",
             Self::Refresh => REFRESH_POLICY,
             Self::Reorder => "policy_reorder",
             Self::Compaction => "policy_compaction",
@@ -77,6 +81,7 @@ impl Policy {
         match self {
             Self::Retention => "retention",
             Self::Compression => "compression",
+            Self::Tiering => "tiering",
             Self::Refresh => "continuous aggregate",
             Self::Reorder => "reorder",
             Self::Compaction => "compaction",
@@ -90,10 +95,10 @@ impl Policy {
 
     /// Parameters and configuration keys of the age of old chunks: by their rows, and by their creation.
     fn age_keys(self) -> [&'static str; 2] {
-        if self == Self::Retention {
-            ["drop_after", "drop_created_before"]
-        } else {
-            ["compress_after", "compress_created_before"]
+        match self {
+            Self::Retention => ["drop_after", "drop_created_before"],
+            Self::Tiering => ["move_after", "move_created_before"],
+            _ => ["compress_after", "compress_created_before"],
         }
     }
 
@@ -109,6 +114,7 @@ impl Policy {
                 (IntervalMonthDayNano { nanoseconds: half_us.saturating_mul(1000), ..no_time() }, no_time(), minutes(5))
             }
             Self::Refresh | Self::Reorder => (IntervalMonthDayNano { days: 4, ..no_time() }, no_time(), minutes(5)),
+            Self::Tiering => (hours(1), no_time(), minutes(5)),
             Self::Compression if is_integer(table) => {
                 (IntervalMonthDayNano { days: 1, ..no_time() }, no_time(), hours(1))
             }
@@ -143,7 +149,7 @@ pub(super) fn check_interval(interval: IntervalMonthDayNano, is_fixed: bool) -> 
     Ok(())
 }
 
-/// `add_retention_policy` and `add_compression_policy`
+/// `add_retention_policy`, `add_compression_policy` and `add_tiering_policy`
 pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
@@ -332,7 +338,7 @@ pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
     let answer = |removed: bool| match policy {
-        Policy::Retention | Policy::Refresh | Policy::Reorder | Policy::Compaction => nothing(),
+        Policy::Retention | Policy::Refresh | Policy::Reorder | Policy::Compaction | Policy::Tiering => nothing(),
         Policy::Compression => ScalarValue::Boolean(Some(removed)),
     };
     let Some(relation) = relation else { return Ok(answer(false)) };
@@ -377,6 +383,7 @@ pub(super) fn application_name(job: &Job) -> String {
     let title = match Policy::of_procedure(&job.procedure) {
         Some(Policy::Retention) => "Retention Policy",
         Some(Policy::Compression) => "Compression Policy",
+        Some(Policy::Tiering) => "Tiering Policy",
         Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
         Some(Policy::Reorder) => "Reorder Policy",
         Some(Policy::Compaction) => "Compaction Policy",
@@ -396,7 +403,7 @@ pub(super) struct Task {
 }
 
 enum Work {
-    /// Drops old chunks, or compresses at most `chunks_max` of them.
+    /// Drops or tiers old chunks, or compresses at most `chunks_max` of them.
     OldChunks {
         age: Age,
         is_by_creation: bool,
@@ -442,7 +449,9 @@ impl Task {
                 return Err(SqlError::unsupported(format!("compression not enabled on {}", subject(&table, catalog)))
                     .with_hint("Enable compression before adding a compression policy."));
             }
-            Policy::Retention | Policy::Compression => Work::of_chunks(policy, &table, config, catalog)?,
+            Policy::Retention | Policy::Compression | Policy::Tiering => {
+                Work::of_chunks(policy, &table, config, catalog)?
+            }
             Policy::Refresh => Work::of_window(&table, config, catalog)?,
             Policy::Reorder | Policy::Compaction => Work::Nothing,
         };
@@ -483,10 +492,11 @@ impl Task {
         let (before, mut chunks) = (age.time(catalog, environment)?, catalog.chunks_of(&self.table));
         let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
         chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
-        if self.policy == Policy::Retention {
-            return catalog.drop_chunks(&self.table, &chunks).await.map(drop);
+        match self.policy {
+            Policy::Retention => catalog.drop_chunks(&self.table, &chunks).await.map(drop),
+            Policy::Tiering => tier(&chunks, catalog).await,
+            _ => compress(&chunks, chunks_max, catalog).await,
         }
-        compress(&chunks, chunks_max, catalog).await
     }
 }
 
@@ -572,6 +582,20 @@ async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementC
             .maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
     });
     Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
+}
+
+/// Tiers the chunks that have rows outside of the tier. A chunk that is being written is left to the next run (R39).
+async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
+    sizes.retain(|_, of| of.rows > of.tiered_rows);
+    let nodes = catalog.view.data_nodes().count().max(1);
+    let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
+        catalog.maintenance.maintain(chunk, Maintenance::Tier).map(|tiered| match tiered {
+            Err(refusal) if refusal.sqlstate() != OBJECT_IN_USE => Err(refusal),
+            _ => Ok(()),
+        })
+    });
+    Ok(rounds.buffer_unordered(CHUNKS_AT_ONCE * nodes).boxed().try_collect::<()>().await?)
 }
 
 /// The refresh that the refresh policy's procedure asks for.

@@ -136,7 +136,7 @@ pub(super) async fn show(mut call: Call) -> Answer {
                 json!({ "compress_interval": interval, "compress_after": config["compress_after"] })
             }
             Some(Policy::Retention) => json!({ "retention_interval": interval, "drop_after": config["drop_after"] }),
-            Some(Policy::Reorder | Policy::Compaction) | None => continue,
+            Some(Policy::Reorder | Policy::Compaction | Policy::Tiering) | None => continue,
         };
         row["policy_name"] = job.procedure.as_str().into();
         rows.push(constant(&row.to_string(), &SqlType::Jsonb, &call.environment.format)?.to_string());

@@ -1,0 +1,79 @@
+//! The records that let go of a chunk's past: the floor of its commit timestamps (R38), and the tier record (R39).
+
+use std::sync::Arc;
+
+use meridian_proto::sqlstate::OBJECT_IN_USE;
+use meridian_proto::{Epoch, Lsn, Refusal, SegmentId, Ts};
+
+use super::Replica;
+use super::planted::{Bug, is_planted};
+use super::requests::Step;
+use crate::record::{Body, LogRecord, TierV1};
+
+impl Replica {
+    /// Refuses older snapshots from now on, and tells all replicas that no later deletion has one.
+    pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<Step<()>, Refusal> {
+        self.check(epoch)?;
+        if floor <= self.state.floor {
+            return Ok(Step::Done(()));
+        }
+        // Later commits lie above the floor, as if a reader had been there.
+        self.max_read = self.max_read.max(floor);
+        self.raise_horizon(floor);
+        Ok(Step::Wait { lsn: self.append(Body::Floor(floor)), answer: () })
+    }
+
+    /// The end of the log, at which a round may begin: no record is pending and no transaction is undecided.
+    pub fn quiet_end(&self, epoch: Epoch) -> Result<Lsn, Refusal> {
+        self.check(epoch)?;
+        if self.is_retired {
+            return Err(Refusal::Dropping(self.chunk));
+        }
+        if self.is_short() {
+            return Err(Refusal::Unavailable(self.shortage()));
+        }
+        let is_quiet = self.state.stages.is_empty() && self.appended() == self.acknowledged();
+        if is_quiet { Ok(self.appended()) } else { Err(self.being_written()) }
+    }
+
+    /// Refuses a round that began at `begun` if the log has grown since.
+    pub fn check_quiet_since(&self, epoch: Epoch, begun: Lsn) -> Result<(), Refusal> {
+        if self.quiet_end(epoch)? == begun || is_planted(Bug::TieredDespiteWrites) {
+            return Ok(());
+        }
+        Err(self.being_written())
+    }
+
+    /// Ends a round that began at `begun`.
+    pub fn tier(&mut self, epoch: Epoch, begun: Lsn, tier: TierV1) -> Result<Step<()>, Refusal> {
+        self.check_quiet_since(epoch, begun)?;
+        Ok(Step::Wait { lsn: self.append(Body::Tier(Arc::new(tier))), answer: () })
+    }
+
+    /// Whether a tier record only waits for its owner to apply it, or the records before it.
+    #[must_use]
+    pub fn has_ripe_tier(&self) -> bool {
+        let ripe_upto = self.log.confirmed().min(self.durable());
+        self.log.pending().take_while(|record| record.lsn <= ripe_upto).any(|record| tier_of(record).is_some())
+    }
+
+    #[must_use]
+    pub fn has_pending_tier(&self) -> bool {
+        self.log.pending().any(|record| tier_of(record).is_some())
+    }
+
+    /// The objects of the last tier record that is acknowledged, and of the pending ones.
+    pub fn named_objects(&self) -> impl Iterator<Item = SegmentId> {
+        let pending = self.log.pending().filter_map(tier_of).flat_map(|tier| &tier.objects).map(|object| object.id());
+        self.state.objects.iter().copied().filter(|_| !is_planted(Bug::PurgedObjectsCollected)).chain(pending)
+    }
+
+    fn being_written(&self) -> Refusal {
+        let message = format!("chunk {} is being written, and can be tiered once the writes have ended", self.chunk);
+        Refusal::Statement { sqlstate: OBJECT_IN_USE.to_owned(), message }
+    }
+}
+
+fn tier_of(record: &LogRecord) -> Option<&TierV1> {
+    if let Body::Tier(tier) = &record.body { Some(tier) } else { None }
+}

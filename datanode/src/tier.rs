@@ -1,0 +1,255 @@
+//! The store of the tier, as the shards of this node use it (R40). Requests run on threads of their own, so that they
+//! delay no heartbeat and no commit. Reads go through the `cache`.
+
+mod cache;
+
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use futures::future::{LocalBoxFuture, join};
+use futures::stream::LocalBoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use meridian_engine::{Object, Objects};
+use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::{ClusterId, Refusal};
+use meridian_store::{Location, Store, TierObject};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::OnceCell;
+use tokio::task::JoinError;
+
+use self::cache::{BLOCK_BYTES, Block, BlockCache, Fetch};
+use crate::disk_figures::disk_figures;
+
+const CACHE_FOLDER: &str = "tier-cache";
+/// Part of the disk that the cache takes by default.
+const CACHE_PART: u64 = 20;
+/// Time after a failed request for which others fail at once. Scans would otherwise queue for their own timeouts.
+const OUTAGE: Duration = Duration::from_secs(1);
+/// Blocks that are read at a time when an object is read back.
+const READ_BACK_BLOCKS: usize = 16;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let runtime = Builder::new_multi_thread().thread_name("tier").enable_all().build();
+    runtime.expect("a node that has started its shards can start threads")
+});
+
+#[derive(Clone, Debug)]
+pub struct TierOptions {
+    pub location: Location,
+    /// Size of the cache; `None`: a part of the disk.
+    pub cache_bytes_max: Option<u64>,
+    /// Least time for which an object stays after the last replica has stopped naming it.
+    pub grace: Duration,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Tier(Arc<Shared>);
+
+struct Shared {
+    cluster: ClusterId,
+    options: TierOptions,
+    store: OnceCell<Store>,
+    cache: BlockCache,
+    /// The last failure that was not one object's, and its time.
+    outage: Mutex<Option<(Instant, Refusal)>>,
+}
+
+impl Tier {
+    /// Touches neither the store nor the folder: a node must start while its store is down.
+    pub fn new(options: TierOptions, cluster: ClusterId, directory: &Path) -> Self {
+        let by_disk = || disk_figures(directory).unwrap_or_default().bytes() / CACHE_PART;
+        let cache = BlockCache::new(directory.join(CACHE_FOLDER), options.cache_bytes_max.unwrap_or_else(by_disk));
+        Self(Arc::new(Shared { cluster, options, store: OnceCell::new(), cache, outage: Mutex::default() }))
+    }
+
+    pub fn grace(&self) -> Duration {
+        self.0.options.grace
+    }
+
+    pub async fn clear_cache(&self) {
+        let shared = Arc::clone(&self.0);
+        drop(RUNTIME.spawn_blocking(move || shared.cache.clear()).await);
+    }
+
+    /// Checks that the store has the object.
+    pub async fn find(&self, object: Object) -> Result<(), Refusal> {
+        let name = self.name_of(object);
+        self.run(move |store| async move { store.check_tiered(name, object.bytes).await }).await
+    }
+
+    /// Starts work with the store, which runs to its end.
+    pub fn run<T, W, F>(&self, work: W) -> impl Future<Output = Result<T, Refusal>> + use<T, W, F>
+    where
+        T: Send + 'static,
+        W: FnOnce(Store) -> F + Send + 'static,
+        F: Future<Output = Result<T, Refusal>> + Send,
+    {
+        let shared = Arc::clone(&self.0);
+        RUNTIME.spawn(async move { shared.with_store(work).await }).map(|ended| ended.map_err(lost)?)
+    }
+
+    fn name_of(&self, Object { chunk, segment, .. }: Object) -> TierObject {
+        TierObject { cluster: self.0.cluster, chunk, segment }
+    }
+
+    fn request(&self, object: Object, number: u64) -> impl Future<Output = Result<Bytes, Refusal>> + use<> {
+        let (name, range) = (self.name_of(object), number * BLOCK_BYTES..object.bytes.min((number + 1) * BLOCK_BYTES));
+        self.run(move |store| async move { store.read_tiered(name, object.bytes, range).await })
+    }
+
+    /// Starts a request whose block is cached, whether or not anybody waits for it.
+    fn fetch(&self, object: Object, number: u64) -> Fetch {
+        let (shared, request) = (Arc::clone(&self.0), self.request(object, number));
+        let fetched = RUNTIME.spawn(async move {
+            let block = request.await;
+            let finish = move || {
+                shared.cache.finish((object.chunk, object.segment, number), block.as_deref().ok());
+                block
+            };
+            tokio::task::spawn_blocking(finish).await.map_err(lost)?
+        });
+        fetched.map(|ended| ended.map_err(lost)?).boxed().shared()
+    }
+
+    /// A range within one block.
+    async fn read_block(
+        &self,
+        object: Object,
+        number: u64,
+        block: Block,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, Refusal> {
+        let (start, length) = (range.start % BLOCK_BYTES, (range.end - range.start) as usize);
+        let whole = match block {
+            Block::Requested(fetch) => fetch.await?,
+            Block::Stored(file) => {
+                let shared = Arc::clone(&self.0);
+                match RUNTIME.spawn_blocking(move || shared.cache.read(file, start, length)).await.map_err(lost)? {
+                    Some(bytes) => return Ok(bytes),
+                    None => self.fetch(object, number).await?,
+                }
+            }
+        };
+        Ok(whole[start as usize..][..length].to_vec())
+    }
+}
+
+impl Objects for Tier {
+    fn random(&self) -> u64 {
+        RandomState::new().hash_one(SystemTime::now())
+    }
+
+    fn write<'a>(
+        &'a self,
+        object: Object,
+        mut parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
+    ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
+        let (name, location) = (self.name_of(object), self.0.options.location.clone());
+        // `None` ends the object. An upload that loses its sender before is given up.
+        let (sender, received) = flume::bounded::<Option<Bytes>>(1);
+        let upload = self.run(move |store| async move {
+            // A folder is looked for anew: a write would create it on the local disk if its share is gone.
+            location.open().await?;
+            let mut upload = store.upload_tiered(name);
+            while let Some(part) = received.recv_async().await.map_err(|_| Refusal::Canceled)? {
+                upload.write(part).await?;
+            }
+            upload.finish().await.map(drop)
+        });
+        let send = async move {
+            loop {
+                let part = parts.try_next().await?;
+                let is_last = part.is_none();
+                // An upload that takes no more parts has the reason.
+                if sender.send_async(part).await.is_err() || is_last {
+                    return Ok::<_, Refusal>(());
+                }
+            }
+        };
+        join(send, upload).map(|(sent, uploaded)| sent.and(uploaded)).boxed_local()
+    }
+
+    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+        let blocks = stream::iter(0..block_count(object)).map(move |number| self.request(object, number));
+        let add = |checksum, block: Bytes| std::future::ready(Ok(crc32c::crc32c_append(checksum, &block)));
+        blocks.buffered(READ_BACK_BLOCKS).try_fold(0, add).boxed_local()
+    }
+
+    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+        let read = async move {
+            let numbers = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
+            let find = |number| (number, self.0.cache.find(object, number, |number| self.fetch(object, number)));
+            let mut bytes = Vec::new();
+            for (number, block) in numbers.map(find).collect::<Vec<_>>() {
+                let part = range.start.max(number * BLOCK_BYTES)..range.end.min((number + 1) * BLOCK_BYTES);
+                let part = self.read_block(object, number, block, part).await?;
+                if bytes.is_empty() { bytes = part } else { bytes.extend_from_slice(&part) }
+            }
+            Ok(bytes)
+        };
+        read.boxed_local()
+    }
+
+    fn prefetch(&self, object: Object) {
+        let ends = [0, block_count(object).saturating_sub(1)];
+        self.0.cache.prefetch(object, ends.into_iter(), |number| self.fetch(object, number));
+    }
+
+    fn forget(&self, object: Object) {
+        let (files, shared) = (self.0.cache.forget(object, 0..block_count(object)), Arc::clone(&self.0));
+        RUNTIME.spawn_blocking(move || shared.cache.delete(&files));
+    }
+}
+
+impl Shared {
+    async fn with_store<T, F>(&self, work: impl FnOnce(Store) -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let outage = || self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = outage().clone();
+        if let Some((_, refusal)) = known.filter(|(since, _)| since.elapsed() < OUTAGE) {
+            return Err(refusal);
+        }
+        let (started, done) = (
+            Instant::now(),
+            match self.store.get_or_try_init(|| self.options.location.open()).await {
+                Ok(store) => work(store.clone()).await,
+                Err(refusal) => Err(refusal),
+            },
+        );
+        match done {
+            Err(refusal) if [IO_ERROR, UNDEFINED_FILE].contains(&refusal.sqlstate()) => {
+                let message = format!("the tier is not available: {refusal}");
+                let refusal = Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message };
+                // A store that refuses at once makes nobody wait, and is asked again.
+                *outage() = (started.elapsed() >= OUTAGE).then(|| (Instant::now(), refusal.clone()));
+                Err(refusal)
+            }
+            done => done,
+        }
+    }
+}
+
+impl fmt::Debug for Tier {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.options.fmt(out)
+    }
+}
+
+fn block_count(object: Object) -> u64 {
+    object.bytes.div_ceil(BLOCK_BYTES)
+}
+
+fn lost(error: JoinError) -> Refusal {
+    Refusal::Statement {
+        sqlstate: CANNOT_CONNECT_NOW.to_owned(),
+        message: format!("a request to the tier ended: {error}"),
+    }
+}

@@ -1,0 +1,200 @@
+//! The node's part in tiering: rounds that a statement asks for, rounds that purge deleted rows, and the collector of
+//! objects that nobody needs (R39, R40).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, try_join_all};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::data::is_dead;
+use meridian_client::cluster::{CatalogView, Cluster, Maintained};
+use meridian_engine::{Object, Shard, TierOutcome};
+use meridian_proto::catalog::Chunk;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE};
+use meridian_proto::{ChunkId, NodeId, Refusal, SegmentId, WIRE_VERSION, wire};
+use meridian_store::TierObject;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use crate::bridge::Lane;
+use crate::maintenance::order_of;
+use crate::replica_roles::LocalChunk;
+use crate::request::check_wire_version;
+use crate::service::{Inner, Service};
+use crate::tier::Tier;
+
+/// Longest wait for another node, which asks its own store.
+const FIND_WAIT: Duration = Duration::from_secs(120);
+/// Longest wait for a view that the meta group has confirmed.
+const CONFIRM_WAIT: Duration = Duration::from_secs(10);
+/// Limits of the pause between two looks for deleted rows in tiered chunks, which is half of the history.
+const PURGE_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Objects that are deleted at a time.
+const DELETIONS_AT_ONCE: usize = 16;
+/// Least age of a half-written file that is deleted. A running upload writes a part much more often.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+
+impl Service {
+    /// Purges and collects for as long as the node runs.
+    pub(crate) async fn tend_tier(self, tier: Tier, history: Duration) {
+        let pause = (history / 2).clamp(PURGE_PAUSE.0, PURGE_PAUSE.1);
+        join(self.0.purge_for_ever(pause), self.0.collect_for_ever(&tier)).await;
+    }
+}
+
+impl Inner {
+    /// Runs a round. A shard runs one at a time, since its new objects lie on the disk until it ends.
+    pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<Maintained, Refusal> {
+        let turn = self.rounds[usize::from(local.shard.shard().0)].acquire().await;
+        let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
+        self.admit()?;
+        let order = local.table.hypertable().and_then(|hypertable| order_of(&local.table, hypertable));
+        let (cluster, chunk, runtime) = (self.cluster.clone(), Arc::clone(&local.chunk), Handle::current());
+        let (id, epoch, floor) = (chunk.id, chunk.epoch, self.commit_floor().await);
+        let confirm = async move |objects| {
+            let confirmed = runtime.spawn(confirm(cluster, chunk, objects)).await;
+            confirmed.map_err(|error| Refusal::Unavailable(error.to_string()))?
+        };
+        let round = move |shard: Shard| async move {
+            let was_tiered = shard.is_tiered(id);
+            if shard.chunk_sizes(id).is_some_and(|sizes| sizes.rows > sizes.tiered_rows) {
+                shard.raise_floor(id, epoch, floor).await?;
+            }
+            let changed = shard.tier(id, epoch, order, confirm).await? != TierOutcome::Unchanged;
+            Ok(Maintained { changed, was_compressed: was_tiered })
+        };
+        local.shard.call(Lane::Scan, round).await
+    }
+
+    pub(crate) async fn find_objects(&self, request: wire::FindObjectsRequest) -> Result<(), Refusal> {
+        check_wire_version(request.wire_version)?;
+        let name = self.cluster.catalog.current().node(self.node).map(|node| node.name.clone()).unwrap_or_default();
+        let misconfigured = |what: &str| Refusal::Catalog {
+            sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
+            message: format!("data node {name} {what}"),
+            hint: Some("Set tier.url on every data node to the same shared folder or S3 prefix.".to_owned()),
+        };
+        let tier = self.tier.as_ref().ok_or_else(|| misconfigured("has no tier.url"))?;
+        let object = |(segment, bytes)| Object { chunk: ChunkId(request.chunk), segment: SegmentId(segment), bytes };
+        match try_join_all(request.objects.into_iter().map(|named| tier.find(object(named)))).await {
+            Err(refusal) if refusal.sqlstate() == DATA_CORRUPTED => {
+                Err(misconfigured(&format!("does not see what another node has written to the tier: {refusal}")))
+            }
+            Err(refusal) => Err(Refusal::Statement {
+                sqlstate: refusal.sqlstate().to_owned(),
+                message: format!("data node {name}: {refusal}"),
+            }),
+            Ok(_) => Ok(()),
+        }
+    }
+
+    async fn purge_for_ever(&self, pause: Duration) {
+        loop {
+            tokio::time::sleep(pause).await;
+            for shard in self.roles.shards() {
+                let due = shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks_awaiting_round()) });
+                for chunk in due.await.unwrap_or_default() {
+                    let Ok(local) = self.led(&self.cluster.catalog.current(), chunk).await else { continue };
+                    match self.tier_chunk(&local).await {
+                        Ok(_) => info!(task = "tier purge", %chunk, "removed deleted rows from the tier"),
+                        Err(error) => info!(%chunk, %error, "deleted rows stay in the tier for now"),
+                    }
+                }
+            }
+        }
+    }
+
+    /// The chunk with office taken, if this node leads it.
+    async fn led(&self, view: &CatalogView, id: ChunkId) -> Result<LocalChunk, Refusal> {
+        let led =
+            view.chunk(id).filter(|chunk| self.roles.leads(chunk)).and_then(|chunk| self.roles.place(view, chunk));
+        let local = led.ok_or(Refusal::NotPrimary { chunk: id, known: view.version() })?;
+        self.roles.take(&local).await.map(|()| local)
+    }
+
+    /// Garbage stays garbage. It waits for one pause only so that scans on former primaries can end.
+    async fn collect_for_ever(&self, tier: &Tier) {
+        loop {
+            let garbage = self.find_garbage(tier).await.unwrap_or_else(|error| {
+                warn!(%error, "the tier was not searched for garbage");
+                Vec::new()
+            });
+            tokio::time::sleep(tier.grace()).await;
+            let (count, cluster) = (garbage.len(), self.cluster_id);
+            let deleted = tier.run(move |store| async move {
+                let delete = |object| {
+                    let store = store.clone();
+                    async move { store.delete_tiered(object).await }
+                };
+                stream::iter(garbage).map(Ok).try_for_each_concurrent(DELETIONS_AT_ONCE, delete).await?;
+                store.sweep_tiered(cluster, ABANDONED_AFTER).await;
+                Ok(())
+            });
+            match deleted.await {
+                Ok(()) if count > 0 => {
+                    info!(task = "tier collection", objects = count, "deleted objects that nobody needs")
+                }
+                Ok(()) => {}
+                Err(error) => debug!(%error, "garbage stays in the tier"),
+            }
+        }
+    }
+
+    /// R40: the listing comes before the view. A primary that this view confirms knows the fate of all listed objects.
+    async fn find_garbage(&self, tier: &Tier) -> Result<Vec<TierObject>, Refusal> {
+        let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<TierObject>>::new());
+        for object in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
+            by_chunk.entry(object.chunk).or_default().push(object);
+        }
+        if by_chunk.is_empty() {
+            return Ok(Vec::new());
+        }
+        let deadline = Instant::now() + CONFIRM_WAIT;
+        let (_, version) = self.cluster.meta.timestamp(deadline).await?;
+        let view = self.cluster.catalog.wait_for(version, deadline).await?;
+        let live: Vec<NodeId> = view.data_nodes().map(|node| node.id).filter(|node| !is_dead(&view, *node)).collect();
+        let mut garbage = Vec::new();
+        for (id, objects) in by_chunk {
+            match view.chunk(id) {
+                None if view.dropping(id).is_none()
+                    && live.get(id.0 as usize % live.len().max(1)) == Some(&self.node) =>
+                {
+                    garbage.extend(objects);
+                }
+                // A replica that is behind may still name older objects.
+                Some(chunk) if chunk.is_settled() && chunk.followers.is_empty() => {
+                    let Ok(local) = self.led(&view, id).await else { continue };
+                    let epoch = chunk.epoch;
+                    let needed = local
+                        .shard
+                        .call(Lane::Write, move |shard: Shard| async move { shard.needed_objects(id, epoch) });
+                    let Ok(needed) = needed.await else { continue };
+                    garbage.extend(objects.into_iter().filter(|object| !needed.contains(&object.segment)));
+                }
+                _ => {}
+            }
+        }
+        Ok(garbage)
+    }
+}
+
+/// Refuses unless the other replicas find the objects. A folder that only this node has would hold the only copy. A
+/// chunk without other replicas asks any live node, since it may be moved there.
+async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<Object>) -> Result<(), Refusal> {
+    let objects = objects.iter().map(|object| (object.segment.0, object.bytes)).collect();
+    let request = wire::FindObjectsRequest { wire_version: WIRE_VERSION, chunk: chunk.id.0, objects };
+    let ask = |node| cluster.find_objects(node, request.clone(), Instant::now() + FIND_WAIT);
+    let others = chunk.in_sync.iter().copied().filter(|node| *node != chunk.primary);
+    if !try_join_all(others.map(ask)).await.map_err(|error| error.refusal)?.is_empty() {
+        return Ok(());
+    }
+    let view = cluster.catalog.current();
+    let witness = view.data_nodes().map(|node| node.id).find(|node| *node != chunk.primary && !is_dead(&view, *node));
+    let Some(witness) = witness else { return Ok(()) };
+    match ask(witness).await.map_err(|error| error.refusal) {
+        Err(Refusal::Unavailable(_) | Refusal::NodeDown(_)) => Ok(()),
+        found => found,
+    }
+}

@@ -1,0 +1,50 @@
+//! The real engine agrees with the model while its chunks are tiered, and the planted faults of tiering are caught.
+//!
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --profile ci -p jepsen-sim --test
+//! tier agree -- --nocapture`.
+
+use jepsen_sim::model::{Activity, Counts, run_with_tier};
+use jepsen_sim::seeds::{Seeds, again};
+use meridian_engine::replica::planted::Bug;
+
+const SEEDS_MOST: u64 = 160;
+
+#[test]
+fn tiered_chunks_agree_with_the_model() {
+    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run_with_tier(seed, None));
+    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
+    let mut all = Counts::new();
+    runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
+    println!("{} seeds: {all:?}", runs.len());
+    if runs.len() >= 100 {
+        use Activity::*;
+        let of_tier = [Round, SpoiledRound, FailedUpload, TieredRead, ReadDuringOutage, RaisedFloor, CollectedObject];
+        for activity in of_tier.into_iter().chain([DroppedColumn, Copy, PowerCut, Restore]) {
+            assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
+        }
+    }
+}
+
+#[test]
+fn the_same_seed_of_a_tier_runs_the_same() {
+    for seed in 0..4 {
+        assert_eq!(run_with_tier(seed, None), run_with_tier(seed, None));
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn each_planted_fault_of_tiering_is_caught() {
+    use Bug::*;
+    for bug in [
+        CommitsMergedPastDeletions,
+        TieredDespiteWrites,
+        OwnDeletionsKeptAtTier,
+        UploadTrusted,
+        UploadsCollected,
+        PurgedObjectsCollected,
+    ] {
+        let caught = (0..400).find_map(|seed| Some((seed, run_with_tier(seed, Some(bug)).err()?)));
+        println!("{bug:?}: {:?}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught")));
+    }
+}

@@ -1,0 +1,235 @@
+//! Chunks in the tier: they are read and changed in place, move without their rows, and need the store only for those.
+
+// covers function: tier_chunk, add_tiering_policy, remove_tiering_policy, hypertable_tiered_size
+// covers view: meridian_information.tiered_chunks
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::common::{Cluster, Node, Sql, until};
+use crate::joins::total;
+
+pub const TIER_ALL: &str = "SELECT count(tier_chunk(chunk)) FROM show_chunks('m') chunk";
+pub const SUMS: &str = "SELECT count(*), sum(v) FROM m";
+const WHERE_ROWS_LIE: &str =
+    "SELECT count(*), sum(tiered_rows), sum(local_rows) FROM meridian_information.tiered_chunks";
+
+struct Tier {
+    folder: tempfile::TempDir,
+    settings: Vec<String>,
+}
+
+impl Tier {
+    fn new(settings: &[&str]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("tier")).unwrap();
+        let url = format!("tier.url=file://{}/tier", folder.path().display());
+        Self { settings: settings.iter().copied().chain([&*url]).map(|pair| format!("--set={pair}")).collect(), folder }
+    }
+
+    fn flags(&self) -> Vec<&str> {
+        self.settings.iter().map(String::as_str).collect()
+    }
+
+    fn objects(&self) -> BTreeSet<PathBuf> {
+        segments_in(&self.folder.path().join("tier"))
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        std::fs::rename(self.folder.path().join(from), self.folder.path().join(to)).unwrap();
+    }
+}
+
+/// Files may go while they are listed.
+fn segments_in(folder: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let of = |path: PathBuf| {
+        if path.extension().is_some_and(|end| end == "seg") { [path].into() } else { segments_in(&path) }
+    };
+    paths.flat_map(of).collect()
+}
+
+/// 4,000 rows in two intervals of two slots.
+pub async fn fill(sql: &Sql, copies: u8) {
+    sql.run("CREATE TABLE m (time int NOT NULL, device int, v int, note text, PRIMARY KEY (device, time))").await;
+    sql.run(&format!(
+        "SELECT create_hypertable('m', 'time', 'device', 2, chunk_time_interval => 100, replication_factor => {copies})"
+    ))
+    .await;
+    sql.run(
+        "INSERT INTO m SELECT t, d, 1, md5((t * d)::text) FROM generate_series(0, 199) t, generate_series(1, 20) d",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows() {
+    let tier = Tier::new(&[]);
+    let mut cluster = Cluster::start_with(1, 2, &tier.flags());
+    let sql = cluster.connect().await;
+    fill(&sql, 2).await;
+    assert_eq!([sql.one(TIER_ALL).await, sql.one(TIER_ALL).await, sql.one(SUMS).await], ["4", "4", "4000|4000"]);
+    let (objects, bytes) =
+        (tier.objects(), tier.objects().iter().map(|path| path.metadata().unwrap().len()).sum::<u64>());
+    assert_eq!((objects.len(), sql.one(WHERE_ROWS_LIE).await), (4, "4|4000|0".to_owned()));
+    assert_eq!(sql.one("SELECT hypertable_size('m'), hypertable_tiered_size('m')").await, format!("0|{bytes}"));
+    let plan = sql.rows("EXPLAIN ANALYZE SELECT max(note) FROM m WHERE time < 100").await.join("\n");
+    assert_eq!(total(&plan, "tiered segments scanned"), 2, "{plan}");
+
+    assert_eq!(sql.fail("INSERT INTO m VALUES (5, 5)").await.0, "23505");
+    sql.run("UPDATE m SET v = 2 WHERE device = 1; DELETE FROM m WHERE device = 2; INSERT INTO m VALUES (5, 99, 7)")
+        .await;
+    assert_eq!([sql.one(SUMS).await, sql.one(WHERE_ROWS_LIE).await], ["3801|4007", "4|4000|201"]);
+    sql.run(TIER_ALL).await;
+    assert!(tier.objects().is_superset(&objects));
+
+    // Both replicas are replaced, and neither new one gets a file.
+    let before = tier.objects();
+    for (new, old) in [("dn3", 0), ("dn4", 1)] {
+        cluster.add_data(new, &tier.flags());
+        cluster.data.last_mut().unwrap().wait_ready();
+        let name = cluster.data[old].name().to_owned();
+        sql.run(&format!("SELECT detach_data_node('{name}', 'm', force => true)")).await;
+        sql.wait_for(
+            &format!("SELECT count(*) FROM meridian_information.placement WHERE '{name}' = ANY (in_sync)"),
+            &["0"],
+        )
+        .await;
+    }
+    assert!(cluster.data[2..].iter().all(|node| segments_in(node.folder()).is_empty()));
+    cluster.data[2].kill();
+    sql.wait_for(SUMS, &["3801|4007"]).await;
+    assert_eq!(tier.objects(), before);
+}
+
+#[tokio::test]
+async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
+    let tier = Tier::new(&[]);
+    let mut node = Node::start_with(&tier.flags());
+    let sql = node.connect().await;
+    fill(&sql, 1).await;
+    sql.run("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
+    tier.rename("tier", "away");
+    node.restart();
+    let sql = node.connect().await;
+    for statement in [SUMS, TIER_ALL, "DELETE FROM m WHERE v = 1"] {
+        assert_eq!(sql.fail(statement).await.0, "57P03", "{statement}");
+    }
+    sql.run("INSERT INTO m VALUES (150, 99, 1)").await;
+    assert_eq!(sql.one(&format!("{SUMS} WHERE time >= 100")).await, "2001|2001");
+    assert_eq!(sql.one("SELECT time FROM m ORDER BY time DESC LIMIT 1").await, "199");
+    // The mount point of a share that is not mounted.
+    std::fs::create_dir(tier.folder.path().join("tier")).unwrap();
+    assert_eq!(sql.fail(SUMS).await.0, "57P03");
+    tier.rename("away", "tier");
+
+    let object = tier.objects().pop_first().unwrap();
+    let sound = std::fs::read(&object).unwrap();
+    let garbled: Vec<u8> = sound.iter().map(|byte| byte ^ 1).collect();
+    for damaged in [Some(&garbled[..]), Some(&sound[..sound.len() / 2]), None] {
+        damaged.map_or_else(|| std::fs::remove_file(&object), |bytes| std::fs::write(&object, bytes)).unwrap();
+        assert_eq!(sql.fail(SUMS).await.0, "XX001");
+    }
+    std::fs::write(&object, sound).unwrap();
+    assert_eq!(
+        [sql.one(SUMS).await, sql.one("SELECT count(*) FROM meridian_information.damage").await],
+        ["4001|4001", "0"]
+    );
+}
+
+#[tokio::test]
+async fn the_policy_tiers_and_deleted_rows_and_dropped_chunks_leave_the_store() {
+    let tier = Tier::new(&["data.history=1s", "tier.grace=1s"]);
+    let mut node = Node::start_with(&tier.flags());
+    let sql = node.connect().await;
+    fill(&sql, 1).await;
+    sql.run("CREATE FUNCTION tick() RETURNS int LANGUAGE sql STABLE AS 'SELECT 250'; SELECT set_integer_now_func('m', 'tick')").await;
+    sql.run("SELECT add_tiering_policy('m', 100)").await;
+    assert_eq!(sql.fail("SELECT add_tiering_policy('m', 10)").await.0, "42710");
+    sql.wait_for(WHERE_ROWS_LIE, &["2|2000|0"]).await;
+    sql.run("SELECT remove_tiering_policy('m')").await;
+
+    let first = tier.objects();
+    sql.run("DELETE FROM m WHERE time < 50").await;
+    sql.wait_for(WHERE_ROWS_LIE, &["2|1000|0"]).await;
+    until("the old objects are deleted", || tier.objects().is_disjoint(&first)).await;
+    sql.run("DELETE FROM m WHERE time = 50 AND device = 1; ALTER TABLE m DROP COLUMN note").await;
+    node.restart();
+    let sql = node.connect().await;
+    assert_eq!(sql.one(SUMS).await, "2999|2999");
+    sql.run(TIER_ALL).await;
+    sql.run("SELECT drop_chunks('m', 100)").await;
+    until("only the objects of the other chunks are left", || tier.objects().len() == 2).await;
+    assert_eq!(sql.one(SUMS).await, "2000|2000");
+}
+
+#[tokio::test]
+async fn a_backup_needs_no_tier_and_a_restore_fills_its_own() {
+    let backups = tempfile::tempdir().unwrap();
+    let url = format!("backup.url=file://{}", backups.path().display());
+    let (first, second) = (Tier::new(&[&url]), Tier::new(&[&url]));
+    let node = Node::start_with(&first.flags());
+    let sql = node.connect().await;
+    fill(&sql, 1).await;
+    sql.run(TIER_ALL).await;
+    sql.run("DELETE FROM m WHERE device = 1").await;
+    sql.run("CALL backup_cluster()").await;
+    drop((node, first));
+    for (flags, places) in [(vec!["--set", &url], "0|-|-"), (second.flags(), "4|3800|0")] {
+        let node = Node::start_with(&flags);
+        let sql = node.connect().await;
+        sql.run("CALL restore_cluster()").await;
+        assert_eq!([sql.one(SUMS).await, sql.one(WHERE_ROWS_LIE).await], ["3800|3800", places]);
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_stays_local_while_it_is_written_or_the_nodes_share_no_store() {
+    let (own, other) = (Tier::new(&[]), Tier::new(&[]));
+    let mut cluster = Cluster::start(1, 0);
+    cluster.add_data("dn1", &own.flags());
+    cluster.wait_ready();
+    let (sql, writer) = (cluster.connect().await, cluster.connect().await);
+    fill(&sql, 1).await;
+    writer.run("BEGIN; INSERT INTO m SELECT 1, d FROM generate_series(21, 40) d").await;
+    assert_eq!(sql.fail(TIER_ALL).await.0, "55006");
+    writer.run("COMMIT").await;
+    cluster.add_data("dn2", &other.flags());
+    cluster.wait_ready();
+    let refusal = sql.fail("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
+    assert!(refusal.0 == "55000" || refusal.0 == "57P03", "{refusal:?}");
+    assert_eq!(sql.one("SELECT count(*) FROM m WHERE time < 100").await, "2020");
+
+    let node = Node::start();
+    let sql = node.connect().await;
+    fill(&sql, 1).await;
+    assert_eq!(sql.fail(TIER_ALL).await.0, "55000");
+}
+
+#[tokio::test]
+async fn compression_merges_old_commits_and_ends_their_snapshots() {
+    let node = Node::start_with(&["--set", "data.history=1s", "--set", "data.commit_history=1s"]);
+    let (sql, reader) = (node.connect().await, node.connect().await);
+    for table in ["many", "one"] {
+        sql.run(&format!(
+            "CREATE TABLE {table} (time int NOT NULL, device int); SELECT create_hypertable('{table}', 'time')"
+        ))
+        .await;
+        sql.run(&format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')"))
+            .await;
+    }
+    reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 FROM one").await;
+    for commit in 0..200 {
+        sql.run(&format!(
+            "INSERT INTO many SELECT n, n % 7 FROM generate_series({commit}, 59999, 200) n WHERE n * 7919 % 101 < 100"
+        ))
+        .await;
+    }
+    sql.run("INSERT INTO one SELECT * FROM many").await;
+    let sizes = "SELECT count(compress_chunk(c, recompress => true)) FROM (SELECT show_chunks('many') UNION ALL SELECT show_chunks('one')) t (c); \
+                 SELECT hypertable_size('many') = hypertable_size('one')";
+    sql.wait_for(sizes, &["2", "t"]).await;
+    assert_eq!(reader.fail("SELECT count(*) FROM many").await.0, "72000");
+    sql.run("DELETE FROM many WHERE device > 0").await;
+    assert_eq!(sql.one("SELECT count(*) FROM many").await, sql.one("SELECT count(*) FROM one WHERE device = 0").await);
+}

@@ -1,0 +1,116 @@
+//! The segments of tiered chunks, under `cluster/tier/chunk/number` (R40). They have checksums of their own.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::wire::StoredObject;
+use meridian_proto::{ChunkId, ClusterId, Refusal, SegmentId};
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+
+use crate::objects::Upload;
+use crate::store::{Store, failure};
+
+/// Time within which a failed read shows that the store answers. The object may then be shorter than the range.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierObject {
+    pub cluster: ClusterId,
+    pub chunk: ChunkId,
+    pub segment: SegmentId,
+}
+
+impl Store {
+    #[must_use]
+    pub fn upload_tiered(&self, object: TierObject) -> Upload {
+        self.upload_to(object.path(), StoredObject::default())
+    }
+
+    /// A range of an object that must have `bytes` in all.
+    pub async fn read_tiered(&self, object: TierObject, bytes: u64, range: Range<u64>) -> Result<Bytes, Refusal> {
+        let (path, started) = (object.path(), Instant::now());
+        match self.request("read", &path, self.objects.get_range(&path, range.clone())).await {
+            Ok(read) if read.len() as u64 == range.end - range.start => Ok(read),
+            Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE && started.elapsed() > ANSWERED_WITHIN => Err(refusal),
+            read => {
+                self.check_tiered(object, bytes).await?;
+                read.and(Err(failure(IO_ERROR, format!("a read of {}/{path} was cut off", self.url))))
+            }
+        }
+    }
+
+    /// # Errors
+    /// XX001 if the object is missing or has another size.
+    pub async fn check_tiered(&self, object: TierObject, bytes: u64) -> Result<(), Refusal> {
+        let path = object.path();
+        match self.request("read", &path, self.objects.head(&path)).await {
+            Ok(found) if found.size == bytes => Ok(()),
+            Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
+            Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
+            Err(_) if self.lacks_folder(object.cluster).await => {
+                Err(failure(IO_ERROR, format!("{} has no folder {}", self.url, root(object.cluster))))
+            }
+            Err(_) => Err(failure(DATA_CORRUPTED, format!("{}/{path} is missing", self.url))),
+        }
+    }
+
+    pub async fn list_tiered(&self, cluster: ClusterId) -> Result<Vec<TierObject>, Refusal> {
+        let mut objects = Vec::new();
+        self.list(&root(cluster), |found| objects.extend(TierObject::at(cluster, &found.location))).await?;
+        Ok(objects)
+    }
+
+    pub async fn delete_tiered(&self, object: TierObject) -> Result<(), Refusal> {
+        self.delete(&object.path()).await
+    }
+
+    /// Removes the half-written files of killed nodes and the empty folders, if they are older than `age`.
+    pub async fn sweep_tiered(&self, cluster: ClusterId, age: Duration) {
+        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return };
+        // The next collector tries again.
+        let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&folder, age))).await;
+    }
+
+    /// Whether this is a folder without any tier of the cluster, as when a share is not mounted.
+    async fn lacks_folder(&self, cluster: ClusterId) -> bool {
+        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return false };
+        let looked = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || folder.is_dir())).await;
+        !matches!(looked, Ok(Ok(true)))
+    }
+}
+
+impl TierObject {
+    fn path(self) -> Path {
+        Path::from(format!("{}/{}/{:016x}.seg", root(self.cluster), self.chunk, self.segment.0))
+    }
+
+    /// `None` for a path that no node has written.
+    fn at(cluster: ClusterId, path: &Path) -> Option<Self> {
+        let chunk = ChunkId(path.parts().nth(2)?.as_ref().parse().ok()?);
+        let segment = SegmentId(u64::from_str_radix(path.filename()?.strip_suffix(".seg")?, 16).ok()?);
+        Some(Self { cluster, chunk, segment }).filter(|object| object.path() == *path)
+    }
+}
+
+fn root(cluster: ClusterId) -> Path {
+    Path::from(format!("{cluster}/tier"))
+}
+
+fn sweep(root: &std::path::Path, age: Duration) -> std::io::Result<()> {
+    let is_old = |entry: &std::fs::DirEntry| {
+        entry.metadata().and_then(|of| of.modified()).is_ok_and(|time| time.elapsed().is_ok_and(|since| since > age))
+    };
+    for folder in std::fs::read_dir(root)?.flatten().filter(is_old) {
+        for file in std::fs::read_dir(folder.path()).into_iter().flatten().flatten() {
+            if file.file_name().to_string_lossy().contains(".seg#") && is_old(&file) {
+                std::fs::remove_file(file.path())?;
+            }
+        }
+        // The call fails unless the folder is empty.
+        let _ = std::fs::remove_dir(folder.path());
+    }
+    Ok(())
+}
