@@ -4,9 +4,12 @@
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
-//! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster.
+//! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster,
+//! and `large_cluster` the planner and placement on it.
 //! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
 //! `keys` measures single rows by key, and runs pgbench.
+//! `scale` measures the costs that must not grow with slots, chunks or tables, and `tier` the scans of tiered chunks.
+//! `repair` runs many data nodes, and loses one.
 
 pub mod digest;
 pub mod report;
@@ -23,11 +26,16 @@ pub mod mixed;
 pub mod planning;
 pub mod process;
 pub mod backup;
+pub mod repair;
+pub mod scale;
+pub mod tier;
 pub mod queries;
 pub mod sdk;
 pub mod points;
 
 #[cfg(feature = "catalog")]
 pub mod catalog;
+#[cfg(feature = "catalog")]
+pub mod large_cluster;
 #[cfg(feature = "engine")]
 pub mod engine;

@@ -10,6 +10,9 @@ use benches::backup::{self, Backups};
 use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
+use benches::repair::{self, Repair};
+use benches::scale::{self, Scale};
+use benches::tier::{self, Tiering};
 use benches::tsbs::{Generator, Workload};
 use benches::{changes, compress, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk};
 use clap::{Args, Parser, Subcommand};
@@ -242,6 +245,58 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
+    /// Starts nodes in a temporary folder: an INSERT over many slots beside few, a start with tables beside chunks.
+    Scale {
+        #[command(flatten)]
+        program: Program,
+        #[arg(long, default_value_t = 10_000)]
+        rows: u32,
+        #[arg(long, default_value_t = 50)]
+        inserts: u32,
+        #[arg(long, default_value_t = 1024)]
+        slots: u32,
+        #[arg(long, default_value_t = 2000)]
+        tables: u32,
+    },
+    /// Starts many data nodes in a temporary folder, and kills one: balance, and who takes part in the repair.
+    Repair {
+        #[command(flatten)]
+        program: Program,
+        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(3..))]
+        nodes: u32,
+        #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=16384))]
+        slots: u32,
+    },
+    /// Starts an access node with simulated data nodes: planning, memory and balance with many chunks.
+    #[cfg(feature = "catalog")]
+    LargeCluster {
+        #[command(flatten)]
+        program: Program,
+        #[arg(long, default_value_t = 100)]
+        nodes: u32,
+        #[arg(long, default_value_t = 16)]
+        shards: u16,
+        #[arg(long, default_value_t = 1_000_000)]
+        chunks: u32,
+    },
+    /// Starts a node in a temporary folder: scans of tiered chunks, warm and cold.
+    Tier {
+        #[command(flatten)]
+        program: Program,
+        #[arg(long, default_value_t = 20_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+        rows: u64,
+        /// HOST:PORT of an S3 server without TLS. Its keys are MERIDIAN_S3__ACCESS_KEY_ID and the like.
+        #[arg(long)]
+        s3: Option<String>,
+        #[arg(long, default_value = "bench")]
+        bucket: String,
+        /// Delay of each request to that server.
+        #[arg(long, default_value_t = 30)]
+        latency_ms: u64,
+        /// Megabytes a second of the link to that server.
+        #[arg(long, default_value_t = 125)]
+        link_rate: u32,
+    },
     /// Prints the SQL of the query set as JSON, for other programs.
     Sql {
         #[command(flatten)]
@@ -277,6 +332,16 @@ struct Server {
 struct GrpcServer {
     #[arg(long, default_value = "http://127.0.0.1:5434")]
     url: String,
+    /// Print the figures as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+struct Program {
+    /// The meridian binary; the one beside this by default.
+    #[arg(long)]
+    binary: Option<PathBuf>,
     /// Print the figures as JSON.
     #[arg(long)]
     json: bool,
@@ -407,6 +472,32 @@ async fn run(command: Command) -> Result<(), Error> {
             let phase = Duration::from_secs(seconds.max(1));
             let backups = Backups { binary, folder: disk.folder, rows, compress, phase };
             report::print(&backup::run(&backups).await?, disk.json);
+        }
+        Command::Scale { program: Program { binary, json }, rows, inserts, slots, tables } => {
+            report::print(
+                &scale::run(&Scale {
+                    binary,
+                    rows: rows.max(1),
+                    inserts: inserts.max(1),
+                    slots,
+                    tables: tables.max(1),
+                })
+                .await?,
+                json,
+            );
+        }
+        #[cfg(feature = "catalog")]
+        Command::LargeCluster { program: Program { binary, json }, nodes, shards, chunks } => {
+            let cluster = benches::large_cluster::LargeCluster { binary, nodes, shards, chunks };
+            report::print(&benches::large_cluster::run(&cluster).await?, json);
+        }
+        Command::Repair { program: Program { binary, json }, nodes, slots } => {
+            report::print(&repair::run(&Repair { binary, nodes, slots }).await?, json);
+        }
+        Command::Tier { program: Program { binary, json }, rows, s3, bucket, latency_ms, link_rate } => {
+            let (latency, link_rate) = (Duration::from_millis(latency_ms), f64::from(link_rate.max(1)) * 1e6);
+            let tiering = Tiering { binary, rows, s3: s3.map(|server| (server, bucket)), latency, link_rate };
+            report::print(&tier::run(&tiering).await?, json);
         }
         Command::Sql { shape, runs } => println!("{}", queries::sql(shape.workload(), runs.max(1))),
         Command::Time { server } => {

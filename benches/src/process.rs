@@ -10,6 +10,7 @@ use tokio_postgres::NoTls;
 use crate::ingest::Error;
 use crate::report::Figure;
 
+const ANY_PORT: &str = "127.0.0.1:0";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after a start until the node counts as idle.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -46,6 +47,7 @@ pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>,
 pub(crate) struct Node {
     child: Child,
     sql: String,
+    pub cluster_address: String,
     /// Absent in releases before the SDK.
     grpc: Option<String>,
 }
@@ -80,12 +82,22 @@ impl TestNode {
 impl Node {
     /// `keys` are configuration keys, as KEY=VALUE.
     pub fn start(binary: &Path, folder: &Path, keys: &[String]) -> Result<Self, Error> {
-        let any = "127.0.0.1:0";
+        let sets = keys.iter().map(|pair| format!("--set={pair}"));
+        Self::spawn(binary, &folder.join("node"), sets.chain([format!("--sql-listen={ANY_PORT}")]))
+    }
+
+    /// A data node with one shard, in the cluster of `first`.
+    pub fn join(binary: &Path, folder: &Path, name: &str, first: &Self) -> Result<Self, Error> {
+        let flags = ["--role=data", "--shards=1", "--name", name, "--join", &first.cluster_address];
+        Self::spawn(binary, &folder.join(name), flags.map(str::to_owned))
+    }
+
+    fn spawn(binary: &Path, folder: &Path, flags: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let mut child = Command::new(binary)
-            .args(["start", "--json", "--sql-listen", any, "--cluster-listen", any, "--admin-listen", any])
+            .args(["start", "--json", "--cluster-listen", ANY_PORT, "--admin-listen", ANY_PORT])
             .arg("--data-dir")
-            .arg(folder.join("node"))
-            .args(keys.iter().map(|pair| format!("--set={pair}")))
+            .arg(folder)
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -94,12 +106,17 @@ impl Node {
         let stdout = child.stdout.take().ok_or("no standard output")?;
         std::io::BufReader::new(stdout).read_line(&mut line)?;
         let announced: serde_json::Value = serde_json::from_str(&line)?;
-        let sql = announced["sql"].as_str().ok_or("no SQL address announced")?.to_owned();
-        Ok(Self { child, sql, grpc: announced["grpc"].as_str().map(str::to_owned) })
+        let sql = announced["sql"].as_str().unwrap_or_default().to_owned();
+        let cluster_address = announced["cluster"].as_str().unwrap_or_default().to_owned();
+        Ok(Self { child, sql, cluster_address, grpc: announced["grpc"].as_str().map(str::to_owned) })
     }
 
     pub fn url(&self) -> String {
         format!("postgresql://meridian@{}/meridian", self.sql)
+    }
+
+    pub fn cpu_seconds(&self) -> Result<f64, Error> {
+        cpu_seconds(self.child.id())
     }
 
     /// Waits until flushes and compactions have ended.

@@ -175,6 +175,27 @@ fn backups_and_restores_are_measured_beside_cp() {
 }
 
 #[test]
+fn many_slots_and_tables_are_measured_beside_few() {
+    let found = figures(&["scale", "--rows=200", "--inserts=2", "--slots=64", "--tables=5"]);
+    assert!(value(&found, "INSERT, many slots / few") > 0.0 && value(&found, "start, tables / chunks") > 0.0);
+}
+
+#[cfg(feature = "catalog")]
+#[test]
+fn a_cluster_of_simulated_nodes_is_planned_and_evenly_filled() {
+    let found = figures(&["large-cluster", "--nodes=20", "--shards=4", "--chunks=2000"]);
+    assert!(value(&found, "planning, many chunks / few") > 0.0);
+    assert!(value(&found, "chunks of the fullest shard / mean") <= 1.25);
+    assert_eq!(value(&found, "fewest sources of a node's repair"), 19.0);
+}
+
+#[test]
+fn tiered_chunks_are_scanned_beside_local_ones() {
+    let found = figures(&["tier", "--rows=20000"]);
+    assert!(value(&found, "in the tier") > 0.2 && value(&found, "all rows, warm / local") > 0.0);
+}
+
+#[test]
 fn an_idle_node_is_measured() {
     let idle = figures(&["idle", "--seconds", "1"]);
     assert!(value(&idle, "first start until SQL answers") > 0.0);
@@ -187,4 +208,10 @@ fn the_queries_of_tpch_are_printed() {
     let templates: Vec<String> = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(templates.len(), 22);
     assert!(templates[0].contains("lineitem"));
+}
+
+#[test]
+fn all_nodes_take_part_in_a_repair() {
+    let found = figures(&["repair", "--nodes=4", "--slots=32"]);
+    assert_eq!([value(&found, "nodes that sent"), value(&found, "nodes that received")], [3.0, 3.0]);
 }
