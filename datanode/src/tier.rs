@@ -6,7 +6,7 @@ mod cache;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -26,6 +26,8 @@ use self::cache::{BLOCK_BYTES, Block, BlockCache, Fetch};
 use crate::disk_figures::disk_figures;
 
 const CACHE_FOLDER: &str = "tier-cache";
+/// An empty file: the node has seen its cluster's tier in a folder.
+const SEEN_FILE: &str = "tier-seen";
 /// Part of the disk that the cache takes by default.
 const CACHE_PART: u64 = 20;
 /// Time after a failed request for which others fail at once. Scans would otherwise queue for their own timeouts.
@@ -56,6 +58,7 @@ struct Shared {
     options: TierOptions,
     store: OnceCell<Store>,
     cache: BlockCache,
+    seen: PathBuf,
     /// The last failure that was not one object's, and its time.
     outage: Mutex<Option<(Instant, Refusal)>>,
 }
@@ -65,7 +68,8 @@ impl Tier {
     pub fn new(options: TierOptions, cluster: ClusterId, directory: &Path) -> Self {
         let by_disk = || disk_figures(directory).unwrap_or_default().bytes() / CACHE_PART;
         let cache = BlockCache::new(directory.join(CACHE_FOLDER), options.cache_bytes_max.unwrap_or_else(by_disk));
-        Self(Arc::new(Shared { cluster, options, store: OnceCell::new(), cache, outage: Mutex::default() }))
+        let seen = directory.join(SEEN_FILE);
+        Self(Arc::new(Shared { cluster, options, store: OnceCell::new(), cache, seen, outage: Mutex::default() }))
     }
 
     pub fn grace(&self) -> Duration {
@@ -75,6 +79,12 @@ impl Tier {
     pub async fn clear_cache(&self) {
         let shared = Arc::clone(&self.0);
         drop(RUNTIME.spawn_blocking(move || shared.cache.clear()).await);
+    }
+
+    /// Refuses with 57P03 while a folder's share is not mounted.
+    pub async fn check_mounted(&self) -> Result<(), Refusal> {
+        let (cluster, seen) = (self.0.cluster, self.0.seen.clone());
+        self.run(move |store| async move { store.check_mounted(cluster, seen).await }).await
     }
 
     /// Checks that the store has the object.
@@ -150,12 +160,11 @@ impl Objects for Tier {
         object: Object,
         mut parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
-        let (name, location) = (self.name_of(object), self.0.options.location.clone());
+        let (name, seen) = (self.name_of(object), self.0.seen.clone());
         // `None` ends the object. An upload that loses its sender before is given up.
         let (sender, received) = flume::bounded::<Option<Bytes>>(1);
         let upload = self.run(move |store| async move {
-            // A folder is looked for anew: a write would create it on the local disk if its share is gone.
-            location.open().await?;
+            store.check_mounted(name.cluster, seen).await?;
             let mut upload = store.upload_tiered(name);
             while let Some(part) = received.recv_async().await.map_err(|_| Refusal::Canceled)? {
                 upload.write(part).await?;

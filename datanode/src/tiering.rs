@@ -144,6 +144,7 @@ impl Inner {
 
     /// R40: the listing comes before the view. A primary that this view confirms knows the fate of all listed objects.
     async fn find_garbage(&self, tier: &Tier) -> Result<Vec<TierObject>, Refusal> {
+        tier.check_mounted().await?;
         let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<TierObject>>::new());
         for object in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
             by_chunk.entry(object.chunk).or_default().push(object);

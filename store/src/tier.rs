@@ -1,6 +1,8 @@
 //! The segments of tiered chunks, under `cluster/tier/chunk/number` (R40). They have checksums of their own.
 
+use std::fs::File;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -50,9 +52,7 @@ impl Store {
             Ok(found) if found.size == bytes => Ok(()),
             Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
             Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
-            Err(_) if self.lacks_folder(object.cluster).await => {
-                Err(failure(IO_ERROR, format!("{} has no folder {}", self.url, root(object.cluster))))
-            }
+            Err(_) if self.lacks_folder(object.cluster).await => Err(self.no_folder(object.cluster)),
             Err(_) => Err(failure(DATA_CORRUPTED, format!("{}/{path} is missing", self.url))),
         }
     }
@@ -72,6 +72,32 @@ impl Store {
         let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return };
         // The next collector tries again.
         let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&folder, age))).await;
+    }
+
+    /// Makes sure that a folder has the cluster's tier. Only a node that has never seen the tier may create it: a write
+    /// into the mount point of a missing share would hide the only copy of its rows. `seen` is the file that tells.
+    pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf) -> Result<(), Refusal> {
+        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else {
+            return Ok(());
+        };
+        let check = move || {
+            if !seen.try_exists()? {
+                std::fs::create_dir_all(&folder)?;
+                folder.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())?;
+                File::create(&seen)?;
+                seen.ancestors().take(2).try_for_each(|path| File::open(path)?.sync_all())?;
+            }
+            Ok::<_, std::io::Error>(folder.is_dir())
+        };
+        match tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(check)).await {
+            Ok(Ok(Ok(true))) => Ok(()),
+            Ok(Ok(Err(error))) => Err(failure(IO_ERROR, format!("{}: {error}", self.url))),
+            _ => Err(self.no_folder(cluster)),
+        }
+    }
+
+    fn no_folder(&self, cluster: ClusterId) -> Refusal {
+        failure(IO_ERROR, format!("{} has no folder {}", self.url, root(cluster)))
     }
 
     /// Whether this is a folder without any tier of the cluster, as when a share is not mounted.
