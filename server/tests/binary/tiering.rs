@@ -80,6 +80,7 @@ async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows
     sql.run("UPDATE m SET v = 2 WHERE device = 1; DELETE FROM m WHERE device = 2; INSERT INTO m VALUES (5, 99, 7)")
         .await;
     assert_eq!([sql.one(SUMS).await, sql.one(WHERE_ROWS_LIE).await], ["3801|4007", "4|4000|201"]);
+    assert_eq!(sql.one("SELECT count(*) FROM m").await, "3801");
     sql.run(TIER_ALL).await;
     assert!(tier.objects().is_superset(&objects));
 
@@ -118,14 +119,18 @@ async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
     sql.run("INSERT INTO m VALUES (150, 99, 1)").await;
     assert_eq!(sql.one(&format!("{SUMS} WHERE time >= 100")).await, "2001|2001");
     assert_eq!(sql.one("SELECT time FROM m ORDER BY time DESC LIMIT 1").await, "199");
+    assert_eq!(sql.one("SELECT count(*), min(time), max(time) FROM m").await, "4001|0|199");
     // The mount point of a share that is not mounted.
     std::fs::create_dir(tier.folder.path().join("tier")).unwrap();
-    assert_eq!(sql.fail(SUMS).await.0, "57P03");
-    tier.rename("away", "tier");
+    assert_eq!([sql.fail(TIER_ALL).await.0, sql.fail(SUMS).await.0], ["57P03", "57P03"]);
 
-    let object = tier.objects().pop_first().unwrap();
+    // The damage comes first, since a background read could cache the sound bytes.
+    let object = segments_in(&tier.folder.path().join("away")).pop_first().unwrap();
     let sound = std::fs::read(&object).unwrap();
     let garbled: Vec<u8> = sound.iter().map(|byte| byte ^ 1).collect();
+    std::fs::write(&object, &garbled).unwrap();
+    tier.rename("away", "tier");
+    let object = tier.objects().pop_first().unwrap();
     for damaged in [Some(&garbled[..]), Some(&sound[..sound.len() / 2]), None] {
         damaged.map_or_else(|| std::fs::remove_file(&object), |bytes| std::fs::write(&object, bytes)).unwrap();
         assert_eq!(sql.fail(SUMS).await.0, "XX001");

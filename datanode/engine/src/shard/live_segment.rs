@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use meridian_proto::schema::TableSchema;
+use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, TransactionId, Ts};
 
 use super::due::Due;
@@ -18,6 +18,7 @@ use crate::manifest::{RunV1, SegmentV2};
 use crate::objects::{Object, Objects, SegmentFile, is_object};
 use crate::scan::{Bound, Value};
 use crate::segment::{FilePages, PageCache, SegmentExpectation, SegmentReader};
+use crate::statistics::{ColumnStatistics, Known, PieceStatistics};
 use crate::visibility::{Outcome, View};
 
 /// A segment in the list.
@@ -253,5 +254,23 @@ impl<F: DiskFile> OpenSegments<F> {
     /// Bytes of footers in memory, about.
     pub fn bytes(&self) -> usize {
         self.opened.borrow().bytes
+    }
+}
+
+/// A segment as far as its manifest describes it.
+pub struct Listed<'a> {
+    pub stored: &'a SegmentV2,
+    pub time: Option<ColumnId>,
+}
+
+impl PieceStatistics for Listed<'_> {
+    fn rows(&self) -> u64 {
+        self.stored.rows
+    }
+
+    fn column(&self, column: &Column) -> Option<ColumnStatistics> {
+        let ends = self.stored.time.filter(|_| self.time == Some(column.id) && column.not_null)?;
+        let [min, max] = [ends.0, ends.1].map(|end| Known::Value(Value::Int(end)));
+        Some(ColumnStatistics { min, max, ..ColumnStatistics::default() })
     }
 }

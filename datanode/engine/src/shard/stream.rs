@@ -12,14 +12,13 @@ use arrow::error::ArrowError;
 use futures::future::join;
 use meridian_proto::ChunkId;
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Refusal, Ts};
 
 use super::Inner;
 use super::budget::{Permit, ScanMemory};
 use super::chunk::{Chunk, ChunkState};
 use super::hidden::ChunkDeletions;
-use super::live_segment::LiveSegment;
-use super::live_segment::OpenSegments;
+use super::live_segment::{Listed, LiveSegment, OpenSegments};
 use super::piece::Piece;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
@@ -269,7 +268,9 @@ impl<D: Disk> ScanStream<D> {
             return Ok(true);
         }
         if let Some(segment) = self.segments.pop_front() {
-            self.open(segment).await?;
+            if !self.answer_for_object(&segment) {
+                self.open(segment).await?;
+            }
             return Ok(true);
         }
         let batch = self.memory.pop();
@@ -305,6 +306,19 @@ impl<D: Disk> ScanStream<D> {
             Want::Buckets(search) => search.buckets.top.map(|top| top.newest),
             Want::Rows(_) | Want::Facts(_) => None,
         }
+    }
+
+    /// Takes the number of rows and the ends of time from the manifest, so that they need no tier (R30).
+    fn answer_for_object(&mut self, segment: &LiveSegment<D::File>) -> bool {
+        let (stored, Some(facts)) = (&segment.stored, &mut self.facts) else { return false };
+        let is_whole = self.bounds.is_empty()
+            && self.any_of.is_empty()
+            && self.deletions.list.is_empty()
+            && stored.commits.is_some_and(|(_, max)| self.view.sees(Ts(max)));
+        let listed = Listed { stored, time: self.deletions.time };
+        let is_answered = stored.is_object() && is_whole && facts.add(&listed, &self.schema.columns);
+        self.statistics.segments_pruned += u64::from(is_answered);
+        is_answered
     }
 
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
