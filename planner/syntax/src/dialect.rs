@@ -230,6 +230,11 @@ impl Dialect for Postgres {
         Some(parser.parse_subexpr(self.prec_value(Precedence::Is)).map(compared))
     }
 
+    /// ON is reserved: it begins the ON CONFLICT of an INSERT whose SELECT has no FROM.
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        *keyword != Keyword::ON && self.like.is_column_alias(keyword, parser)
+    }
+
     /// The name of a named argument is a word, never an expression.
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
