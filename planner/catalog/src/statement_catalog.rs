@@ -16,7 +16,7 @@ use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::{MeridianTable, TableReader};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
-use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Table};
+use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Hypertable, Table, TableKind};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
@@ -93,6 +93,25 @@ impl Overlay {
     pub fn hide_chunks(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
         let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
+    }
+
+    /// Takes a new chunk interval, which needs no lock, into the tables that the transaction has only given dimensions.
+    pub fn follow_intervals(&mut self, view: &CatalogView) {
+        for table in self.altered.values_mut() {
+            let Some(stored) = view.table(table.id) else { continue };
+            let (Some(own), Some(newest)) = (table.hypertable(), stored.hypertable()) else { continue };
+            if own.chunk_interval_us == newest.chunk_interval_us && own.past_intervals == newest.past_intervals {
+                continue;
+            }
+            let (chunk_interval_us, past_intervals) = (newest.chunk_interval_us, newest.past_intervals.clone());
+            let followed = Hypertable { chunk_interval_us, past_intervals, ..own.clone() };
+            let undeclared = Hypertable { declared: newest.declared.clone(), ..followed.clone() };
+            let mut changed = Table { kind: TableKind::Hypertable(undeclared), ..Table::clone(table) };
+            changed.schema.version = stored.schema.version;
+            if changed == **stored {
+                *table = Arc::new(Table { kind: TableKind::Hypertable(followed), ..changed });
+            }
+        }
     }
 
     /// Whether the transaction sees today's tables and objects, and has changed none.

@@ -83,6 +83,7 @@ impl Session {
     fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
         let source = Arc::new(ClusterSource { cluster: self.gateway.cluster.clone(), stamp });
         let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay().clone());
+        overlay.follow_intervals(&view);
         overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
         overlay.results.clone_from(&self.results);
         overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());

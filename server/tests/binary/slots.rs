@@ -132,3 +132,19 @@ async fn slots_change_during_a_copy_and_gaps_are_filled_across_the_change() {
         ["300|2000|6000|6000", "400|2000|6000|7333", "500|2000|6000|8667", "600|2000|10000|10000"]
     );
 }
+
+#[tokio::test]
+async fn an_open_change_holds_back_other_ddl_and_follows_a_new_interval() {
+    let node = Node::start();
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run(CREATE).await;
+    sql.run("BEGIN; SELECT set_number_partitions('m', 3)").await;
+    other.run("SET lock_timeout = '50ms'").await;
+    for ddl in ["SELECT set_number_partitions('m', 7)", "ALTER TABLE m ADD COLUMN w int"] {
+        assert_eq!(other.fail(ddl).await.0, "55P03", "{ddl}");
+    }
+    other.run("RESET lock_timeout; SELECT set_chunk_time_interval('m', 7)").await;
+    sql.run("INSERT INTO m SELECT 500, abs(1) ON CONFLICT DO NOTHING").await;
+    sql.run("COMMIT").await;
+    assert_eq!(slots(&sql, "m").await, "0|2 100|2 497|1");
+}

@@ -33,7 +33,7 @@ SELECT set_chunk_time_interval('m', 20);
 --> error 22023
 SELECT set_chunk_time_interval('m', INTERVAL '2 days', 'seen');
 
--- A host stays in its slot, whatever the number of partitions says later.
+-- Later times get the new number of partitions, and a host is still one group.
 SELECT set_number_partitions('m', 7, 'host');
 SELECT set_number_partitions('m', 7, 'seen');
 --> error TS002
@@ -43,7 +43,7 @@ INSERT INTO m SELECT * FROM m WHERE host = 3;
 SELECT count(*), min(n) FROM (SELECT count(*) AS n FROM m GROUP BY host, site) hosts;
 --> 20|2
 SELECT num_dimensions, num_chunks FROM timescaledb_information.hypertables;
---> 4|4
+--> 4|9
 SELECT column_name, dimension_type, time_interval, num_partitions FROM timescaledb_information.dimensions;
 --> time|Time|-|-; host|Space|-|7; seen|Time|2 days|-; site|Space|-|1
 ALTER TABLE m DROP COLUMN seen;
