@@ -9,6 +9,7 @@ use meridian_meta::log::{CatalogImage, ImageFile};
 use meridian_proto::catalog::{CatalogDelta, Cell, NodeRole};
 use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply};
 use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
@@ -81,7 +82,14 @@ fn cluster(nodes: u64) -> Result<Catalog, Error> {
         let start = Start::unmarked(NodeId(node), Incarnation(1));
         apply(
             &mut catalog,
-            Command::StartNode { start, address, sql_address: None, shards: 1, log_end: LogEnd::Whole },
+            Command::StartNode {
+                start,
+                address,
+                sql_address: None,
+                shards: 1,
+                release: Release::own().clone(),
+                log_end: LogEnd::Whole,
+            },
         )?;
     }
     Ok(catalog)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use meridian_client::cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
 use meridian_proto::catalog::{Cell, NodeRole};
 use meridian_proto::command::{Command, JoinNode, Reply};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::{Incarnation, NodeId, Slot, TableId, TimeUs};
@@ -87,7 +88,14 @@ impl Lab {
             };
             let start = Start::unmarked(id, Incarnation(1));
             meta.propose(
-                Command::StartNode { start, address, sql_address: None, shards, log_end: LogEnd::Whole },
+                Command::StartNode {
+                    start,
+                    address,
+                    sql_address: None,
+                    shards,
+                    release: Release::own().clone(),
+                    log_end: LogEnd::Whole,
+                },
                 deadline(),
             )
             .await?;

@@ -10,6 +10,7 @@
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
+//! Before an orderly stop, the `handover` gives the chunks to their backups.
 //! Shards learn of the tables' keys from `indexes`.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
@@ -57,6 +58,7 @@ mod images;
 mod grpc;
 mod retire;
 mod orders;
+mod handover;
 mod probe;
 mod node;
 mod set_aside;

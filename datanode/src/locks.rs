@@ -18,6 +18,16 @@ pub struct Locks {
     released: Notify,
     /// For chunks whose keys were locked, a time that no row exceeds. A write raises it before its locks can end.
     time_max: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
+    /// Locked after `table`.
+    closed: Mutex<HashMap<ChunkId, Closed>>,
+}
+
+/// The transactions that get no locks in a chunk, while the chunk is handed over (R42).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Closed {
+    /// Those without a lock on this node. The others may need further locks to end.
+    ToNewcomers,
+    ToAll,
 }
 
 /// Releases all locks of a transaction when dropped.
@@ -61,8 +71,35 @@ impl Locks {
         if has_locks && !self.holds(chunk, transaction) {
             return Err(lost_locks());
         }
-        let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted, Instant::now().into_std());
-        Ok(self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes))
+        let mut is_closed = false;
+        let take = |table: &mut LockTable| {
+            is_closed = self.closed().get(&chunk).is_some_and(|to| *to == Closed::ToAll || !table.knows(transaction));
+            if is_closed { Ok(()) } else { table.acquire(chunk, transaction, wanted, Instant::now().into_std()) }
+        };
+        let locked = self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes);
+        if is_closed { Err(Refusal::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
+    }
+
+    /// Turns new transactions away from these chunks, and from no others. Their gateways try again.
+    pub fn close_to_newcomers(&self, chunks: &[ChunkId]) {
+        *self.closed() = chunks.iter().map(|chunk| (*chunk, Closed::ToNewcomers)).collect();
+    }
+
+    /// Turns all transactions away from the closed chunks that have no locks. Returns the chunks that are closed so.
+    pub fn close_unlocked(&self) -> Vec<ChunkId> {
+        let (table, mut closed) = (self.lock(), self.closed());
+        let unlocked: Vec<ChunkId> = closed.keys().copied().filter(|chunk| !table.is_locked(*chunk)).collect();
+        closed.extend(unlocked.iter().map(|chunk| (*chunk, Closed::ToAll)));
+        unlocked
+    }
+
+    /// Opens the chunks that still have locks to newcomers again.
+    pub fn reopen_locked(&self) {
+        self.closed().retain(|_, to| *to == Closed::ToAll);
+    }
+
+    fn closed(&self) -> MutexGuard<'_, HashMap<ChunkId, Closed>> {
+        self.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until none of these hashes is locked by another transaction.

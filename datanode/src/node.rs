@@ -14,6 +14,7 @@ use meridian_client::cluster::{Cluster, LocalDataNode};
 use meridian_engine::{EngineError, Objects, Shard, ShardOptions};
 use meridian_proto::command::Command;
 use meridian_proto::era::OlderCatalog;
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::data_node_server::DataNodeServer;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
+use crate::handover::Handover;
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
 use crate::images::ImagesService;
 use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
@@ -319,6 +321,18 @@ impl DataNode {
         self.service.usage().await
     }
 
+    /// Lets other nodes take over before an orderly stop. Transactions with locks and scans get `drain` to end.
+    pub fn hand_over(&self, drain: Duration) -> BoxFuture<'_, ()> {
+        let (Identity { node, incarnation, .. }, service) = (self.identity, &self.service.0);
+        let (cluster, roles, replication) = (&service.cluster, &*service.roles, &*self.replication);
+        Box::pin(async move {
+            let handover = Handover { node, incarnation, cluster, roles, replication };
+            if let Err(error) = handover.run(Instant::now() + drain).await {
+                info!(%error, "the meta group has not noted this stop");
+            }
+        })
+    }
+
     /// Refuses new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
     pub async fn shutdown(self) {
         self.service.drain();
@@ -520,6 +534,7 @@ async fn announce(
         sql_address: None,
         shards: identity.shards,
         log_end,
+        release: Release::own().clone(),
     };
     loop {
         let proposed = options.cluster.meta.propose(command.clone(), Instant::now() + START_WAIT).await;

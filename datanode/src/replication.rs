@@ -24,6 +24,7 @@ mod service;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{join, join4};
@@ -32,7 +33,7 @@ use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
 use meridian_engine::replica::Outgoing;
 use meridian_proto::wire::replication_server::ReplicationServer;
-use meridian_proto::{ClusterId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, ClusterId, NodeId, Refusal, wire};
 
 use self::copies::Copies;
 use self::links::Links;
@@ -67,6 +68,8 @@ pub struct Replication {
     proposals: Proposals,
     copies: Arc<Copies>,
     pub healer: Arc<Healer>,
+    /// Whether the node is about to stop, and no longer answers as a follower.
+    is_leaving: AtomicBool,
 }
 
 impl Replication {
@@ -85,7 +88,8 @@ impl Replication {
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
         let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
         let links = Links::new(Arc::clone(&peers));
-        Arc::new(Self { options, directory, peers, links, proposals: Proposals::new(watchdog), copies, healer })
+        let (proposals, is_leaving) = (Proposals::new(watchdog), AtomicBool::new(false));
+        Arc::new(Self { options, directory, peers, links, proposals, copies, healer, is_leaving })
     }
 
     pub fn service(&self) -> ReplicationServer<ReplicationService> {
@@ -123,6 +127,16 @@ impl Replication {
         self.copies.progress()
     }
 
+    /// Ends the answers of followers. A primary waits for a follower that is nearly caught up (R7).
+    pub fn stop_following(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
+    }
+
+    fn has_left(&self, chunk: ChunkId) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+            && self.peers.view().chunk(chunk).is_some_and(|chunk| !chunk.in_sync.contains(&self.peers.node))
+    }
+
     /// Ends the long work that other nodes have asked for. Running writes are still replicated.
     pub fn drain(&self) {
         self.peers.enter(Phase::Draining);
@@ -142,6 +156,7 @@ impl Replication {
         loop {
             for (chunk, outgoing) in shard.outgoing().await {
                 match outgoing {
+                    Outgoing::Message { .. } if self.has_left(chunk) => {}
                     Outgoing::Message { to, message } => self.links.send(to, chunk, message),
                     Outgoing::Proposal(proposal) => self.proposals.note(chunk, proposal),
                     Outgoing::Copy { to, epoch } => self.copies.note(chunk, to, epoch),

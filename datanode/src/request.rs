@@ -6,7 +6,7 @@ use std::time::Duration;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{Maintenance, PlanObject};
 use meridian_engine::{DeletedRows, Settled, Write, WriteMode};
-use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, leaf_of, leaves_of};
+use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Refusal, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
@@ -277,8 +277,18 @@ impl TryFrom<wire::ScanRequest> for ScanCall {
     type Error = Refusal;
 
     fn try_from(wire: wire::ScanRequest) -> Result<Self, Refusal> {
-        let plan = meridian_fragment::decode(&wire.plan).map_err(|error| Refusal::Protocol(error.strip_backtrace()));
-        Self::new(wire, plan)
+        let plan = match wire.fragment_version {
+            BARE_VERSION => decode_bare(&wire.plan),
+            version if version == fragment_version() => decode(&wire.plan),
+            // R43: the gateway's next view shows this node's release.
+            version => {
+                let own = fragment_version();
+                return Err(Refusal::Unavailable(format!(
+                    "the plan has fragment version {version}, this node reads {own}"
+                )));
+            }
+        };
+        Self::new(wire, plan.map_err(|error| Refusal::Protocol(error.strip_backtrace())))
     }
 }
 
@@ -291,12 +301,7 @@ impl ScanCall {
 
     fn new(wire: wire::ScanRequest, plan: Result<Arc<dyn ExecutionPlan>, Refusal>) -> Result<Self, Refusal> {
         check_wire_version(wire.wire_version)?;
-        if wire.fragment_version != FRAGMENT_VERSION {
-            return protocol(format!(
-                "the plan has fragment version {}, this node reads {FRAGMENT_VERSION}",
-                wire.fragment_version
-            ));
-        }
+
         let own = wire.transaction.map(TransactionId::try_from).transpose();
         let shard = u16::try_from(wire.shard).map_err(|_| Refusal::Protocol(format!("shard {}", wire.shard)))?;
         let chunks: Vec<_> = wire.chunks.into_iter().map(|chunk| chunk_ref(Some(chunk))).collect::<Result<_, _>>()?;
@@ -378,7 +383,7 @@ mod tests {
     fn scan() -> wire::ScanRequest {
         wire::ScanRequest {
             wire_version: WIRE_VERSION,
-            fragment_version: FRAGMENT_VERSION,
+            fragment_version: fragment_version(),
             chunks: vec![wire::ChunkRef { chunk: 1, epoch: 1 }],
             ..Default::default()
         }
@@ -393,7 +398,8 @@ mod tests {
     #[test]
     fn other_versions_are_refused_by_name() {
         check(wire::ScanRequest { wire_version: 9, ..scan() }, "wire version 9");
-        check(wire::ScanRequest { fragment_version: 99, ..scan() }, "fragment version 99");
+        let other = ScanCall::try_from(wire::ScanRequest { fragment_version: 99, ..scan() });
+        assert!(other.is_err_and(|refusal| refusal.is_routing()));
     }
 
     #[test]

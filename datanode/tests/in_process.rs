@@ -14,6 +14,7 @@ use meridian_client::cluster::{PlanObject, ScanPart};
 use meridian_datanode::{DataNode, DataNodeError};
 use meridian_fragment::{SharedFragment, check_allowed};
 use meridian_proto::command::Command;
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::SealState;
@@ -378,6 +379,7 @@ async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
         address: "127.0.0.1:9".to_owned(),
         sql_address: None,
         shards: 1,
+        release: Release::own().clone(),
         log_end: LogEnd::Whole,
     };
     lab.propose(start).await;

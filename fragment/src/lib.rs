@@ -14,6 +14,7 @@ mod operator;
 mod want;
 mod bound;
 mod leaf;
+mod bare;
 mod metadata;
 mod trace;
 mod buckets;
@@ -46,8 +47,11 @@ mod largest;
 mod shared;
 mod top_rows;
 
+use meridian_proto::release::{ClusterVersion, Release};
+
 pub use account::{Account, Accounting, charged, inherit_account, thread_bytes};
 pub use allowed::{check_allowed, is_pushable};
+pub use bare::{BARE_VERSION, decode_bare, encode_bare};
 pub use bound::{ALTERNATIVES_MAX, Bound, bounds_of, neighbour, numeric_key};
 pub use broadcast::{BroadcastJoinExec, JoinCondition};
 pub use broadcast_hash::{Broadcast, BroadcastHashJoinExec};
@@ -77,5 +81,11 @@ pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, To
 pub use windows::{counted, is_window};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
-/// with that version, too.
+/// with that version, too. Between releases it changes only together with the cluster version (R43).
 pub const FRAGMENT_VERSION: u32 = 10;
+
+/// The fragment version of this process. One that acts as the next release has the next one.
+#[must_use]
+pub fn fragment_version() -> u32 {
+    FRAGMENT_VERSION + u32::from(Release::own().version > ClusterVersion::CURRENT)
+}

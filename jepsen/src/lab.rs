@@ -46,6 +46,8 @@ const NODE_FLAGS: &str = "--set data.wal_file=1MiB --set data.memtable=2MiB";
 /// Longest wait for anything that the cluster does by itself.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// With this variable the binary acts as the next release.
+const NEXT_RELEASE_VARIABLE: &str = "TEST_MERIDIAN_NEXT_RELEASE";
 
 pub struct Lab {
     /// First, since a process cannot be waited for while one of its threads is held.
@@ -66,6 +68,8 @@ pub struct Lab {
     store: Option<PathBuf>,
     /// Whether the store is the tier too. It is in a life, on a release that has a tier.
     has_tier: bool,
+    /// Whether the cluster has the version of the next release.
+    is_finalized: bool,
     roster: Roster,
     binary: PathBuf,
     logs: PathBuf,
@@ -102,6 +106,8 @@ struct Node {
     disk: Option<Disk>,
     /// Whether the node is outside the cluster: drained and removed, or a spare.
     is_removed: bool,
+    /// Whether the binary acts as the next release.
+    is_next: bool,
 }
 
 impl Lab {
@@ -129,6 +135,7 @@ impl Lab {
             keys: [known_keys(binary, workload_keys)?, settings.set.clone()].concat(),
             store,
             has_tier,
+            is_finalized: false,
             roster: Roster::default(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
@@ -193,7 +200,7 @@ impl Lab {
         let folder = self.folder.path().join(&name);
         fs::create_dir(&folder)?;
         let disk = data_number.and(self.mounts).map(|isolation| Disk::mount(isolation, folder)).transpose()?;
-        self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false });
+        self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false, is_next: self.is_finalized });
         self.spawn(node)?;
         Ok(node)
     }
@@ -201,7 +208,14 @@ impl Lab {
     /// Starts a spare, and waits until it is ready.
     pub async fn start_spare(&mut self) -> Result<Spare, Error> {
         let (node, advertised) = (self.nodes.len(), self.add_host().await?);
-        self.nodes.push(Node { name: format!("spare{node}"), advertised, child: None, disk: None, is_removed: true });
+        self.nodes.push(Node {
+            name: format!("spare{node}"),
+            advertised,
+            child: None,
+            disk: None,
+            is_removed: true,
+            is_next: false,
+        });
         self.spawn(node)?;
         eventually("a spare node", async || self.nodes[node].check_ready().await).await?;
         Ok(Spare { node, gateway: self.nodes[node].address(SQL_PORT) })
@@ -227,6 +241,36 @@ impl Lab {
         // All get the signal before the first is waited for.
         self.signal(nodes, Signal::SIGKILL);
         nodes.iter().for_each(|node| self.set_child(*node, None));
+    }
+
+    pub fn runs_next_release(&self, node: usize) -> bool {
+        self.nodes[node].is_next
+    }
+
+    /// Stops a node in order, starts it, and waits for a whole cluster. After finalizing it is the next release.
+    pub async fn restart(&mut self, node: usize, is_next: bool) -> Result<(), Error> {
+        self.signal(&[node], Signal::SIGTERM);
+        let child = self.nodes[node].child.as_mut().ok_or("the node is down")?;
+        let status = eventually("an orderly stop", async || Ok(child.0.try_wait()?.ok_or("it still runs")?)).await?;
+        self.set_child(node, None);
+        if !status.success() {
+            return Err(format!("{} ended with {status}", self.name(node)).into());
+        }
+        self.nodes[node].is_next = is_next || self.is_finalized;
+        self.spawn(node)?;
+        self.wait_whole().await
+    }
+
+    /// Gives all other nodes the next release too, and raises the cluster version.
+    pub async fn finalize_upgrade(&mut self) -> Result<(), Error> {
+        for node in self.members() {
+            if !self.runs_next_release(node) {
+                self.restart(node, true).await?;
+            }
+        }
+        eventually("the upgrade", async || self.meridian("cluster upgrade --finalize").await).await?;
+        self.is_finalized = true;
+        Ok(())
     }
 
     pub fn pause(&mut self, nodes: &[usize]) {
@@ -377,6 +421,7 @@ impl Lab {
         let tier = self.store().filter(|_| self.has_tier && !node.is_removed);
         command.args(tier.map(|store| format!("--set={}", store_key("tier", store))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
+        command.envs(node.is_next.then_some((NEXT_RELEASE_VARIABLE, "1")));
         command.arg(format!("--shards={SHARDS}"));
         self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
         command.args(NODE_FLAGS.split(' ')).args(self.keys.iter().map(|pair| format!("--set={pair}")));

@@ -21,6 +21,8 @@ const CALM_MS: Range<u64> = 200..1000;
 /// The share of faults that are brief, after the first round.
 const BRIEF_SHARE: f64 = 0.3;
 const FLAPS: usize = 3;
+/// The share of upgrades that are carried to their end, after the first round. The others leave two releases mixed.
+const FINALIZED_SHARE: f64 = 0.2;
 /// A clock is off by 2 s to 12 days, and each power of two is as likely as any other.
 const CLOCK_OFFSET_POWERS: Range<f64> = 1.0..20.0;
 /// The delay of a slow link in each direction, and the most jitter on top. A round trip may come near an election's
@@ -84,6 +86,7 @@ impl Striker<'_> {
             }
             Nemesis::KillLeader => vec![leader],
             Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
+            Nemesis::Upgrade => vec![leader, data[0]],
             Nemesis::KillTwo => vec![data[0], data[1]],
             Nemesis::KillAll => self.lab.members(),
             // An access node shows its time and its delay to clients, so even the shortest run strikes one.
@@ -124,6 +127,7 @@ impl Striker<'_> {
                 self.lab.wipe(victims[0])?;
             }
             Nemesis::FullDisk => self.lab.fill_disk(victims[0])?,
+            Nemesis::Upgrade => self.upgrade(victims).await?,
             Nemesis::KillTwo => return self.kill_in_turn(victims.chunks(1)).await,
             Nemesis::KillAll => return self.kill_in_turn([victims]).await,
             Nemesis::Flap => return self.flap(victims, &others).await,
@@ -172,6 +176,18 @@ impl Striker<'_> {
         self.hold().await?;
         self.lab.heal()?;
         self.lab.remove(old).await
+    }
+
+    /// Restarts the victims with their other release, forward or back. Later faults meet the mix.
+    async fn upgrade(&mut self, victims: &[usize]) -> Result<(), Error> {
+        for &node in victims {
+            self.lab.restart(node, !self.lab.runs_next_release(node)).await?;
+        }
+        if !self.is_first_round && self.random.random_bool(FINALIZED_SHARE) {
+            println!("{:6.1} s    and finalize", seconds(self.clients.now_us()));
+            self.lab.finalize_upgrade().await?;
+        }
+        Ok(())
     }
 
     /// Sets each victim's clock ahead or behind, and soon to the other side of the right time.

@@ -89,6 +89,8 @@ pub enum Nemesis {
     Clock,
     /// Give the links of a data node, the leader, or both a delay, jitter and a low rate
     SlowLink,
+    /// Stop the leader and a data node in order, and start them as the other of two releases; later finalize
+    Upgrade,
 }
 
 impl Workload {

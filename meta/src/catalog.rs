@@ -28,10 +28,12 @@ mod replicas;
 mod roles;
 mod settings;
 mod slots;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod templates;
 mod transfers;
+mod upgrades;
 mod validate;
 mod workspaces;
 
@@ -143,6 +145,7 @@ impl Catalog {
     pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
         let version = CatalogVersion(index);
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
+        self.cluster_version().require(command.version(), "this change of the catalog")?;
         let changed_before = std::mem::take(&mut self.changed);
         let definitions = self.definitions();
         let outcome = match command {
@@ -211,9 +214,11 @@ impl Catalog {
             Command::ChangeDimensions(change) => self.change_dimensions(change),
             Command::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
             Command::JoinNode(join) => self.join_node(join),
-            Command::StartNode { start, address, sql_address, shards, log_end } => {
-                self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end })
+            Command::StartNode { start, address, sql_address, shards, log_end, release } => {
+                self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end, release })
             }
+            Command::RaiseVersion(version) => self.raise_version(version),
+            Command::Rehearsal => Ok(Reply::Done),
             Command::Placement(command) => self.apply_placement(command),
             Command::SetNodeState { node, state } => self.set_node_state(node, state),
             Command::RemoveNode { node } => self.remove_node(node),
@@ -268,6 +273,7 @@ impl Catalog {
             PlacementCommand::Propose { node, proposals } => self.grant_proposals(node, &proposals),
             PlacementCommand::DiscardCopy { chunk, node } => self.discard_copy(chunk, node)?,
             PlacementCommand::LoseNodes { nodes, doubtful } => self.lose_nodes(&nodes, &doubtful),
+            PlacementCommand::Stop(stop) => self.stop_node(&stop),
             PlacementCommand::Steer(steps) => steps.into_iter().for_each(|step| self.steer(step)),
             PlacementCommand::PlaceSlots { group, slots } => self.place_slots(group, slots),
             PlacementCommand::AlterNode { node, change } => self.alter_node(node, change)?,

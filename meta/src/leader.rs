@@ -118,6 +118,8 @@ fn judge(
         let is_silent = now.duration_since(heartbeat.at) > dead_after;
         match node.state {
             NodeState::Live if is_silent => changes.push((node.id, NodeState::Dead)),
+            // The last heartbeats of a stopped process are recent, but only a new start brings the node back.
+            NodeState::Dead if node.standing.is_stopping => {}
             NodeState::Dead if !is_silent && heartbeat.was_heard && heartbeat.incarnation == node.incarnation => {
                 changes.push((node.id, NodeState::Live));
             }
@@ -306,6 +308,7 @@ mod tests {
             shards: 0,
             state,
             standing: Default::default(),
+            release: Default::default(),
         }
     }
 

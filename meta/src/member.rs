@@ -13,12 +13,15 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
-use meridian_client::cluster::{Channels, LocalMember};
+use meridian_client::cluster::{Channels, LocalMember, MetaClient};
+use meridian_proto::catalog::NodeState;
+use meridian_proto::placement::Stop;
 use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tonic::Request;
 
 use self::recovered::{FoundRequest, FounderService};
@@ -37,6 +40,8 @@ pub const VOTERS_MAX: usize = 3;
 pub const IMAGE_EVERY_ENTRIES: u64 = 10_000;
 /// Longest wait for the lock of a folder whose last process is just ending.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait for the catalog to note a stop. Without a quorum the node counts as dead a little later.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How an empty folder becomes a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +235,27 @@ impl Member {
         self.service.status(Request::new(request)).await.ok()?.into_inner().placement
     }
 
+    /// Prepares an orderly stop (R42): another voter leads, and no node waits for this one any more.
+    pub async fn hand_over(&self) {
+        let Some(group) = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).clone() else { return };
+        let (peers, addresses): (Vec<NodeId>, Vec<String>) = group.read(|state| {
+            let others = state.catalog.access_nodes().filter(|node| node.id != group.node());
+            others.filter(|node| node.state == NodeState::Live).map(|node| (node.id, node.address.clone())).unzip()
+        });
+        if peers.is_empty() {
+            return;
+        }
+        // The stop comes first: of members that stop together, a later one must not invite an earlier one.
+        let meta = MetaClient::new(self.shared.options.channels.clone(), addresses);
+        let stop = Stop { node: group.node(), incarnation: group.own_start().incarnation, ..Stop::default() };
+        if let Err(error) = meta.stop(Stop { is_last: true, ..stop }, Instant::now() + STOP_TIMEOUT).await {
+            return tracing::info!(%error, "the meta group has not noted this stop");
+        }
+        let lives =
+            |id: &NodeId| group.read(|state| state.catalog.node(*id).is_some_and(|of| of.state == NodeState::Live));
+        group.hand_over(&peers.into_iter().filter(lives).collect::<Vec<_>>()).await;
+    }
+
     /// Stops the member and closes its folder. If it leads, its followers elect another leader.
     pub async fn shutdown(self) {
         self.life.abort();
@@ -349,12 +375,12 @@ fn io_error(what: &'static str, path: &Path, source: std::io::Error) -> MetaErro
 async fn lock(folder: &Path) -> Result<File, MetaError> {
     let path = folder.join("lock");
     let file = File::create(&path).map_err(|source| io_error("create", &path, source))?;
-    let deadline = tokio::time::Instant::now() + LOCK_TIMEOUT;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(std::fs::TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
-            Err(std::fs::TryLockError::WouldBlock) if tokio::time::Instant::now() > deadline => {
+            Err(std::fs::TryLockError::WouldBlock) if Instant::now() > deadline => {
                 return Err(MetaError::InUse(folder.to_owned()));
             }
             Err(std::fs::TryLockError::WouldBlock) => tokio::time::sleep(Duration::from_millis(20)).await,

@@ -5,6 +5,7 @@ mod storage;
 mod machine;
 mod messages;
 mod network;
+mod transfer;
 #[cfg(test)]
 mod tests;
 
@@ -153,6 +154,9 @@ struct Inner {
     is_resting: Arc<AtomicBool>,
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
+    /// Whether this leader is about to stop, and accepts no more commands.
+    is_handing_over: AtomicBool,
+    network: Network,
     /// The term in which this member leads, and when that was first noticed.
     in_office: Mutex<Option<(Leadership, Instant)>>,
 }
@@ -176,10 +180,11 @@ impl Group {
             published: Arc::clone(&published),
             expelled: expelled.clone(),
             is_resting: Arc::clone(&is_resting),
+            invited_term: Arc::default(),
         };
         resign(&opened.store, node).await?;
         let storage = RaftStorage(opened.store.clone());
-        let raft = Raft::new(node.0, config, network, storage, machine).await;
+        let raft = Raft::new(node.0, config, network.clone(), storage, machine).await;
         let raft = raft.map_err(|error| MetaError::Stopped(error.to_string()))?;
         Ok(Self(Arc::new(Inner {
             raft,
@@ -195,6 +200,8 @@ impl Group {
             heard_leader: Mutex::new(None),
             is_resting,
             is_doubted: AtomicBool::new(false),
+            is_handing_over: AtomicBool::new(false),
+            network,
             in_office: Mutex::new(None),
         })))
     }
@@ -265,7 +272,7 @@ impl Group {
     /// Proposes an entry and waits until it is applied here. Also returns the term of leadership in which it was
     /// proposed.
     pub async fn propose(&self, proposal: &Proposal) -> Result<(Answer, Leadership), Failure> {
-        if self.leadership().is_none() || self.is_resting() {
+        if self.leadership().is_none() || self.is_resting() || self.0.is_handing_over.load(Ordering::Acquire) {
             return Err(self.not_leader());
         }
         let request = wire::ProposeRequest {
@@ -489,6 +496,10 @@ impl Group {
             return Err(Refusal::Protocol(format!("this is node {}, not {}", self.node(), envelope.target)));
         }
         self.judge(&envelope)?;
+        if request.kind == messages::INVITATION {
+            self.take_over(messages::decode_invitation(&request.body)?).await?;
+            return Ok(wire::RaftResponse::default());
+        }
         let answer = messages::dispatch(&self.0.raft, &self.0.arriving, request.kind, &request.body).await?;
         if let Some((node, address)) = answer.sender {
             self.0.book.set(node, &address);

@@ -18,6 +18,7 @@ use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::placement::PlacementCommand;
+use meridian_proto::release::Release;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
@@ -257,6 +258,14 @@ impl Running {
     async fn propose(&self, proposal: &Proposal) -> Result<wire::ProposeResponse, Refusal> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
+        // R43: a member of the release before would stop at this entry, even if the catalog refused it.
+        if proposal.command.version() > self.group.read(|state| state.catalog.cluster_version()) {
+            if let Some(leader) = self.catch_up().await? {
+                return Ok(propose_elsewhere(leader));
+            }
+            let version = self.group.read(|state| state.catalog.cluster_version());
+            version.require(proposal.command.version(), "this change of the catalog")?;
+        }
         match proposal.command {
             Command::AllocateChunks { .. } => self.wait_for_data_node().await,
             Command::Placement(PlacementCommand::Propose { node, .. }) => self.check_reach(node).await?,
@@ -280,9 +289,12 @@ impl Running {
 
     fn check_proposer(&self, caller: &Subject, command: &Command) -> Result<(), Refusal> {
         // A start sets the node's address, so a data node could otherwise take the place of an access node.
-        if let Command::StartNode { start, .. } = command
-            && self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == start.node))
-        {
+        let subject = match command {
+            Command::StartNode { start, .. } => Some(start.node),
+            Command::Placement(PlacementCommand::Stop(stop)) => Some(stop.node),
+            _ => None,
+        };
+        if subject.is_some_and(|id| self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == id))) {
             caller.check_role(NodeRole::Access)?;
         }
         caller.check_proposal(command)
@@ -291,7 +303,9 @@ impl Running {
     /// Waits for a live data node. Right after a start the data nodes are in the catalog, but have not sent heartbeats
     /// yet.
     async fn wait_for_data_node(&self) {
-        let lives = |node: &Arc<Node>| node.role == NodeRole::Data && node.state == NodeState::Live;
+        let lives = |node: &Arc<Node>| {
+            node.role == NodeRole::Data && node.state == NodeState::Live && !node.standing.is_stopping
+        };
         let mut progress = self.group.progress();
         let one_lives = progress.wait_for(|_| {
             self.group.leadership().is_none() || self.group.read(|state| state.catalog.nodes().any(lives))
@@ -344,6 +358,8 @@ impl Running {
             );
             return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
+        Release::from(request.release.unwrap_or_default())
+            .check(self.group.read(|state| state.catalog.cluster_version()))?;
         let join = request.node.ok_or_else(|| Refusal::Protocol("a join without node".to_owned()))?;
         let join = JoinNode::try_from(join)?;
         let node = if request.node_id == 0 {
@@ -604,6 +620,7 @@ impl Running {
             objection: self.object_to(request).unwrap_or_default(),
             mark: self.group.own_start().mark.0,
             placement: None,
+            cluster_version: self.group.read(|state| state.catalog.cluster_version()).0,
         }
     }
 
@@ -639,8 +656,9 @@ fn takes_space(command: &Command) -> bool {
         | Command::CreateObject { .. }
         | Command::AlterObject(_)
         | Command::AdvanceSequence { .. }
-        | Command::CreateDatabase { .. } | Command::AlterDatabase(_)
-| Command::CreateRole(_)
+        | Command::CreateDatabase { .. }
+        | Command::AlterDatabase(_)
+        | Command::CreateRole(_)
         | Command::AlterRole(_)
         | Command::ChangeAccess { .. }
         | Command::CreateJob(_)
@@ -655,7 +673,8 @@ fn takes_space(command: &Command) -> bool {
         Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
         // DROP TABLE locks its table in a workspace.
         Command::OpenWorkspace { .. } => false,
-        Command::DropDatabase(_) | Command::DropTable { .. }
+        Command::DropDatabase(_)
+        | Command::DropTable { .. }
         | Command::StartNode { .. }
         | Command::SetNodeState { .. }
         | Command::Placement(_)
@@ -671,6 +690,8 @@ fn takes_space(command: &Command) -> bool {
         | Command::StartJob { .. }
         | Command::FinishJob { .. }
         | Command::AllocateProducer
+        | Command::RaiseVersion(_)
+        | Command::Rehearsal
         | Command::ExtendOracle { .. } => false,
     }
 }

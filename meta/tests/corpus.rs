@@ -10,6 +10,7 @@ use meridian_meta::log::{CatalogImage, Entry, EntryId, Members, Payload, encode_
 use meridian_proto::catalog::{Cell, NodeRole};
 use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, SetCompression};
 use meridian_proto::compression::CompressionChange;
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
@@ -40,6 +41,7 @@ fn commands() -> Vec<Command> {
             address,
             sql_address: None,
             shards: 2,
+            release: Release::own().clone(),
             log_end: LogEnd::Whole,
         },
         Command::CreateTable(CreateTable {

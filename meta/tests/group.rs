@@ -11,6 +11,7 @@ use meridian_client::cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
 use meridian_meta::{Bootstrap, Member, MemberOptions, MetaError};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::{Command, CreateTable, JoinNode, Reply};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
@@ -544,6 +545,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         shards: 2,
     };
     let request = wire::JoinRequest {
+        release: Some(Release::own().clone().into()),
         zone: String::new(),
         node: Some(join.into()),
         wire_version: WIRE_VERSION,
@@ -557,6 +559,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         address: "127.0.0.1:1".into(),
         sql_address: None,
         shards: 2,
+        release: Release::own().clone(),
         log_end: LogEnd::Whole,
     };
     client.propose(start, deadline()).await.unwrap();

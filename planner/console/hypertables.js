@@ -38,6 +38,12 @@ export function hypertables(signal) {
       // A table with an unavailable chunk has no size, and the others must still be listed.
       if (!signal.aborted) sizes.set(key(row), (await view("size", row.schema, row.name).catch(() => []))[0]);
     }
+    const tiers = new Map((await view("tiered").catch(() => [])).map((row) => [key(row), row]));
+    /** @param {Row} row */
+    const tiered = (row) => {
+      const tier = tiers.get(key(row));
+      return tier ? `${bytes(Number(tier.bytes))} in ${counted(Number(tier.chunks), "chunk")}` : "–";
+    };
     /** @type {(row: Row, column: string) => number} */
     const size = (row, column) => number(sizes.get(key(row))?.[column] ?? "");
     /** @param {Row} row */
@@ -67,6 +73,7 @@ export function hypertables(signal) {
         ["Copies", (row) => row.replication_factor, "number"],
         ["Compressed", compressed],
         ["Ratio", ratio, "number"],
+        ["Tier", tiered, "number"],
         ["Rows written", (row) => short(Number(row.rows_written)), "number"],
         ["Rows read", (row) => short(Number(row.rows_read)), "number"],
       ]),
@@ -80,7 +87,11 @@ async function chunkMap({ schema, name }) {
   const rows = await view("chunks", schema, name);
   if (rows.length === 0) return [empty("This hypertable has no chunks yet.")];
   const nodes = await view("data_nodes");
-  const compressed = new Set((await view("compressed", schema, name).catch(() => [])).map((row) => row.chunk_name));
+  /** @type {Map<string, string>} */
+  const forms = new Map();
+  for (const [form, query] of Object.entries({ compressed: "compressed", tiered: "tiered_chunks" })) {
+    for (const row of await view(query, schema, name).catch(() => [])) forms.set(row.chunk_name, form);
+  }
   const isInteger = rows[0].range_start_integer !== "";
   const chunks = rows.map((row) => ({
     row,
@@ -90,14 +101,15 @@ async function chunkMap({ schema, name }) {
     followers: JSON.parse(row.followers || "[]"),
   }));
   const finite = chunks.filter((chunk) => chunk.start < chunk.end);
-  const drawing = fitted((width) => drawMap(width, finite, nodes, compressed, isInteger));
+  const drawing = fitted((width) => drawMap(width, finite, nodes, forms, isInteger));
   drawing.style.height = `${nodes.length * (LANE_HEIGHT + LANE_GAP) + 16}px`;
   // The drawing is made later, so this tells `live` whether it has changed.
-  drawing.dataset.source = JSON.stringify([rows, nodes, [...compressed]]);
+  drawing.dataset.source = JSON.stringify([rows, nodes, [...forms]]);
   const kinds = [
     ["primary", "primary"],
     ["backup", "copy in sync"],
     ["primary compressed", "compressed"],
+    ["primary tiered", "in the tier"],
     ["lacking", "lacks a copy"],
     ["behind", "behind or down"],
   ];
@@ -113,10 +125,10 @@ async function chunkMap({ schema, name }) {
  * @param {number} width
  * @param {Chunk[]} chunks
  * @param {Row[]} nodes
- * @param {Set<string>} compressed
+ * @param {Map<string, string>} forms The class of each compressed or tiered chunk, by its name.
  * @param {boolean} isInteger
  */
-function drawMap(width, chunks, nodes, compressed, isInteger) {
+function drawMap(width, chunks, nodes, forms, isInteger) {
   const [start, end] = extent(chunks.flatMap((chunk) => [chunk.start, chunk.end]));
   const height = nodes.length * (LANE_HEIGHT + LANE_GAP) + 16;
   /** @param {number} at */
@@ -140,11 +152,7 @@ function drawMap(width, chunks, nodes, compressed, isInteger) {
         const isBehind = state === "down" || !inSync.includes(node);
         const role = row.primary_node === node ? "primary" : "backup";
         const isLacking = Number(row.live_copies) < Number(row.replication_factor);
-        const kind = isBehind
-          ? "behind"
-          : isLacking
-            ? "lacking"
-            : `${role} ${compressed.has(row.chunk_name) ? "compressed" : ""}`;
+        const kind = isBehind ? "behind" : isLacking ? "lacking" : `${role} ${forms.get(row.chunk_name) ?? ""}`;
         const period = isInteger ? `${range.start} to ${range.end}` : `${row.range_start} to ${row.range_end}`;
         const title = `${row.chunk_name}\n${period}\nPrimary: ${row.primary_node}\nIn sync: ${inSync.join(", ")}`;
         const box = {

@@ -48,6 +48,13 @@ ORDER BY c.range_start DESC, c.range_start_integer DESC, p.slot LIMIT 2000
 -- view: compressed
 SELECT chunk_name FROM chunk_compression_stats(format('%I.%I', $1, $2)) WHERE compression_status = 'Compressed'
 
+-- view: tiered
+SELECT table_schema AS schema, table_name AS name, count(*) AS chunks, sum(tiered_bytes) AS bytes
+FROM meridian_information.tiered_chunks GROUP BY 1, 2
+
+-- view: tiered_chunks
+SELECT chunk_name FROM meridian_information.tiered_chunks WHERE table_schema = $1 AND table_name = $2
+
 -- view: data_nodes
 SELECT node_name, state FROM meridian_information.nodes WHERE role = 'data' ORDER BY 1
 

@@ -10,6 +10,7 @@ use crate::ids::{
 use crate::job::Job;
 use crate::object::{Comment, Object};
 use crate::refusal::Refusal;
+use crate::release::Release;
 use crate::replicas::ReplicaSet;
 use crate::role::{Access, Role};
 use crate::schema::TableSchema;
@@ -251,6 +252,8 @@ pub struct Node {
     pub shards: u16,
     pub state: NodeState,
     pub standing: Standing,
+    /// The binary of the last start.
+    pub release: Release,
 }
 
 /// The properties of a data node that guide placement, apart from whether it is alive.
@@ -266,6 +269,8 @@ pub struct Standing {
     pub is_full: bool,
     /// It has been dead for so long that its copies are replaced.
     pub is_lost: bool,
+    /// Its process is in an orderly stop, or has ended by one (R42).
+    pub is_stopping: bool,
 }
 
 impl Node {
@@ -276,6 +281,7 @@ impl Node {
             NodeState::Dead if self.incarnation == Incarnation(0) => "joining",
             NodeState::Dead => "down",
             NodeState::Draining => "draining",
+            NodeState::Live if self.standing.is_stopping => "stopping",
             NodeState::Live if self.standing.is_draining => "draining",
             NodeState::Live if self.standing.is_full => "read-only",
             NodeState::Live if self.standing.is_unavailable => "unavailable",

@@ -9,6 +9,7 @@ use crate::ids::{ChunkId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId,
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
 use crate::placement::PlacementCommand;
+use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
 use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
@@ -52,6 +53,7 @@ pub enum Command {
         sql_address: Option<String>,
         shards: u16,
         log_end: LogEnd,
+        release: Release,
     },
     Placement(PlacementCommand),
     SetNodeState {
@@ -174,8 +176,26 @@ pub enum Command {
     AlterDatabase(Box<Database>),
     /// Drops a database with all that it contains.
     DropDatabase(DatabaseId),
+    /// Raises the cluster version (R43). Refused unless every node runs a release that has it. Idempotent.
+    RaiseVersion(ClusterVersion),
+    /// Stands for a command of the next cluster version, in tests that mix two releases. It changes nothing.
+    Rehearsal,
     /// DDL of one transaction: all or none, one catalog version (promise 4).
     Batch(Vec<Command>),
+}
+
+impl Command {
+    /// The first cluster version that has this command, with the fields that it uses (R43).
+    #[must_use]
+    pub fn version(&self) -> ClusterVersion {
+        match self {
+            Self::Rehearsal => ClusterVersion::NEXT,
+            Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
+                commands.iter().map(Self::version).max().unwrap_or_default()
+            }
+            _ => ClusterVersion::NONE,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@
 //! `convert` translates to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
-//! `usage` add up what nodes count, and `safety` tells whether a node may be lost.
+//! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
 
 pub mod bytea;
 pub mod calendar;
@@ -21,6 +21,7 @@ pub mod packed;
 pub mod types;
 pub mod modifier;
 pub mod refusal;
+pub mod release;
 pub mod schema;
 pub mod compression;
 pub mod constraint;
@@ -68,5 +69,6 @@ pub use refusal::Refusal;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;
 
-/// Version of the messages between nodes. A node refuses any other version.
+/// Version of the messages between nodes. A node refuses any other version. Two releases must run side by side, so
+/// messages only grow, and this number stays (R43).
 pub const WIRE_VERSION: u32 = 2;

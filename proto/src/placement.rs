@@ -1,6 +1,6 @@
 //! Commands that change where the copies of chunks lie.
 
-use crate::ids::{ChunkId, Epoch, GroupId, NodeId, TableId};
+use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId, TableId};
 use crate::replicas::Proposal;
 use crate::wire;
 
@@ -54,6 +54,20 @@ pub enum PlacementCommand {
     },
     /// Stops or resumes moves that only even out the nodes.
     PauseBalancing(bool),
+    Stop(Stop),
+}
+
+/// A step of a node's orderly stop (R42). Each one marks the node as stopping. Steps of an earlier process are skipped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stop {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    /// Data nodes that have just answered a call. No other node takes over, since it may have died unnoticed.
+    pub peers: Vec<NodeId>,
+    /// Chunks that get another primary.
+    pub chunks: Vec<ChunkId>,
+    /// Whether the node hands over all other chunks too, and leaves their in-sync sets.
+    pub is_last: bool,
 }
 
 /// The next primary and wanted nodes of a chunk that is still in `epoch`.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use meridian_proto::release::Release;
 use serde_json::json;
 
 #[derive(Debug)]
@@ -10,17 +11,20 @@ pub struct Version {
     pub number: &'static str,
     /// Version of the messages between nodes.
     pub wire: u32,
+    /// The newest cluster version that the binary knows.
+    pub cluster: u32,
     /// PostgreSQL version that clients are told.
     pub postgres: &'static str,
 }
 
 impl Version {
     pub fn current() -> Self {
-        Self { number: env!("CARGO_PKG_VERSION"), wire: meridian_proto::WIRE_VERSION, postgres: "15" }
+        let Release { number, version } = Release::own();
+        Self { number, cluster: version.0, wire: meridian_proto::WIRE_VERSION, postgres: "15" }
     }
 
     pub fn to_json(&self) -> serde_json::Value {
-        json!({ "version": self.number, "wire_version": self.wire, "postgres_version": self.postgres })
+        json!({ "version": self.number, "wire_version": self.wire, "cluster_version": self.cluster, "postgres_version": self.postgres })
     }
 }
 

@@ -97,12 +97,15 @@ impl Subject {
             let is_allowed = matches!(
                 command,
                 Command::Placement(AlterNode { change: NodeChange::Draining(_), .. } | PauseBalancing(_))
+                    | Command::RaiseVersion(_)
             );
             return self.check(is_allowed, format_args!("make this change of the catalog"));
         }
         let is_maintenance = match command {
             Command::StartNode { .. }
-            | Command::Placement(PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. })
+            | Command::Placement(
+                PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. } | PlacementCommand::Stop(_),
+            )
             | Command::ReopenChunk { .. }
             | Command::ForgetChunks { .. }
             | Command::AllocateChunks { .. }

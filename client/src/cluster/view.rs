@@ -17,6 +17,7 @@ use meridian_proto::catalog::{
 use meridian_proto::database::{Database, Databases, no_database, stored_or_initial};
 use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object};
+use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 use meridian_proto::role::{Access, BOOTSTRAP, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::workspace::Workspace;
@@ -227,6 +228,11 @@ impl CatalogView {
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
+    }
+
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::of_setting(self.setting(CLUSTER_VERSION))
     }
 
     /// The era that a version of this view's history lies in.

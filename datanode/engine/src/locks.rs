@@ -138,6 +138,11 @@ impl LockTable {
         self.chunks.get(&chunk).is_some_and(|locks| locks.contains_key(&transaction))
     }
 
+    /// Whether any transaction holds a lock in the chunk.
+    pub fn is_locked(&self, chunk: ChunkId) -> bool {
+        self.chunks.get(&chunk).is_some_and(|locks| !locks.is_empty())
+    }
+
     /// Drops all locks of a chunk.
     pub fn forget_chunk(&mut self, chunk: ChunkId) {
         self.chunks.remove(&chunk);

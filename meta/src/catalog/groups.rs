@@ -237,7 +237,7 @@ pub(super) fn is_willing(group: &PlacementGroup, node: &Node) -> bool {
 
 /// Whether a node can take a new copy now.
 pub(super) fn accepts(group: &PlacementGroup, node: &Node) -> bool {
-    node.state == NodeState::Live && is_willing(group, node) && group.is_attached(node.id)
+    node.state == NodeState::Live && !node.standing.is_stopping && is_willing(group, node) && group.is_attached(node.id)
 }
 
 pub(super) fn candidates<'a>(

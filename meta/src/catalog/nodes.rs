@@ -2,6 +2,7 @@
 
 use meridian_proto::catalog::{CatalogObjectKey, ChunkState, Node, NodeRole, NodeState, Standing};
 use meridian_proto::command::{JoinNode, Reply};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
@@ -17,6 +18,7 @@ pub(super) struct Announcement {
     pub sql_address: Option<String>,
     pub shards: u16,
     pub log_end: LogEnd,
+    pub release: Release,
 }
 
 impl Catalog {
@@ -69,6 +71,7 @@ impl Catalog {
             shards: join.shards,
             state: NodeState::Dead,
             standing: Standing::default(),
+            release: Release::default(),
         });
         Reply::Node(id)
     }
@@ -88,13 +91,15 @@ impl Catalog {
         if let Some(objection) = self.objection(start) {
             return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
+        announced.release.check(self.cluster_version())?;
         let started = Node {
             incarnation: start.incarnation,
             address: announced.address,
             sql_address: announced.sql_address,
             shards: announced.shards,
             state: if node.state == NodeState::Draining { NodeState::Draining } else { NodeState::Live },
-            standing: Standing { is_lost: false, ..node.standing.clone() },
+            standing: Standing { is_lost: false, is_stopping: false, ..node.standing.clone() },
+            release: announced.release,
             ..node.clone()
         };
         if start.incarnation == node.incarnation {

@@ -280,7 +280,9 @@ impl Planner<'_> {
             let is_sound = chunk.in_sync.contains(&id) && !chunk.suspects.contains(&id);
             is_sound && *state == NodeState::Live && !standing.is_full && !standing.is_unavailable
         };
-        let best = chunk.wanted.iter().copied().find(|node| is_fit(*node)).filter(|node| *node != chunk.primary)?;
+        // R42: a stopping primary picks the moment itself, when no transaction has locks in the chunk.
+        let may_lead = |id: &NodeId| is_fit(*id) && (*id == chunk.primary || !self.catalog.is_stopping(*id));
+        let best = chunk.wanted.iter().copied().find(may_lead).filter(|node| *node != chunk.primary)?;
         let is_calm = self.may_balance && chunk.followers.is_empty() && !self.heard.unsteady.contains(&best);
         (is_calm || !is_fit(chunk.primary)).then_some(best)
     }

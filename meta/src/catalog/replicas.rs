@@ -14,7 +14,12 @@ use crate::failover;
 impl Catalog {
     pub(super) fn grant_proposals(&mut self, node: NodeId, proposals: &[(ChunkId, Proposal)]) {
         for (chunk, proposal) in proposals.iter().filter(|(_, proposal)| is_set(&proposal.in_sync)) {
-            self.change_replicas(*chunk, |_, set| failover::grant(&set, node, proposal));
+            self.change_replicas(*chunk, |catalog, set| {
+                // R42: a follower that has stopped may still look caught up, and writes would wait for it.
+                let mut proposal = proposal.clone();
+                proposal.in_sync.retain(|other| set.in_sync.contains(other) || !catalog.is_stopping(*other));
+                failover::grant(&set, node, &proposal)
+            });
         }
     }
 

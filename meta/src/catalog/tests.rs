@@ -3,6 +3,7 @@
 use meridian_proto::catalog::{NodeState, PlacementGroup, TableKind};
 use meridian_proto::command::{CreateHypertable, CreateTable, JoinNode, SetCompression};
 use meridian_proto::compression::{Compression, CompressionChange, OrderBy};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::slot::shard_of;
@@ -89,7 +90,14 @@ fn join(role: NodeRole, address: &str) -> Command {
 
 pub(super) fn start(node: NodeId, incarnation: u64, address: &str) -> Command {
     let start = Start::unmarked(node, Incarnation(incarnation));
-    Command::StartNode { start, address: address.into(), sql_address: None, shards: 2, log_end: LogEnd::Whole }
+    Command::StartNode {
+        start,
+        address: address.into(),
+        sql_address: None,
+        shards: 2,
+        release: Release::own().clone(),
+        log_end: LogEnd::Whole,
+    }
 }
 
 fn column(name: &str, sql_type: SqlType) -> Column {
@@ -508,7 +516,14 @@ fn a_start_on_a_copy_of_the_folder_is_refused_also_after_an_image() {
         };
         let before = before.iter().map(past).collect();
         let start = Start { node: NodeId(1), incarnation: Incarnation(incarnation), mark: StartMark(mark), before };
-        Command::StartNode { start, address: "d:1".into(), sql_address: None, shards: 2, log_end: LogEnd::Whole }
+        Command::StartNode {
+            start,
+            address: "d:1".into(),
+            sql_address: None,
+            shards: 2,
+            release: Release::own().clone(),
+            log_end: LogEnd::Whole,
+        }
     };
     lab.ok(marked(2, 20, &[]));
     lab.ok(marked(2, 20, &[]));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::release::{ClusterVersion, Release};
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId};
 use tokio::time::Instant;
@@ -21,6 +22,8 @@ use crate::raft::Group;
 const STEADY_AFTER: Duration = Duration::from_secs(5);
 /// Pause after a plan, in multiples of the time that it took. A large catalog then takes a fifth of a core at most.
 const PAUSE_FACTOR: u32 = 4;
+/// Multiple of `repair_after` for a node that was stopped on purpose. It usually returns, after a reboot at worst.
+const STOPPED_FACTOR: u32 = 10;
 
 /// Runs as long as the member does. It acts only while the member leads.
 pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
@@ -30,6 +33,9 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
         if group.leadership().is_none() || group.is_resting() {
             steering = Steering::default();
             continue;
+        }
+        if group.read(|state| state.catalog.cluster_version()) == ClusterVersion::NONE {
+            attempt(group, Command::RaiseVersion(Release::own().oldest())).await;
         }
         if !group.read(|state| state.catalog.places_by_shard()) {
             attempt(group, Catalog::place_by_shard()).await;
@@ -73,7 +79,8 @@ impl Steering {
             if age < STEADY_AFTER {
                 heard.unsteady.insert(node.id);
             }
-            if node.state == NodeState::Dead && age >= repair_after && !node.standing.is_lost {
+            let patience = repair_after.saturating_mul(if node.standing.is_stopping { STOPPED_FACTOR } else { 1 });
+            if node.state == NodeState::Dead && age >= patience && !node.standing.is_lost {
                 changes.push((node.id, NodeChange::Lost(true)));
             }
             let Some(report) = reports.get(&node.id).filter(|report| report.incarnation == node.incarnation.0) else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
+use meridian_proto::release::Release;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
@@ -109,6 +110,7 @@ impl Shared {
             node_id: 0,
             incarnation: 0,
             zone: String::new(),
+            release: Some(Release::own().clone().into()),
         };
         let mut client = WireClient::new(self.options.channels.channel(address));
         match tokio::time::timeout(ASK_TIMEOUT, client.join(request)).await {

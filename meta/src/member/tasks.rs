@@ -7,6 +7,7 @@ use std::time::Duration;
 use meridian_client::cluster::{Channels, MetaClient};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, wire};
@@ -62,6 +63,7 @@ impl Shared {
             sql_address: self.options.sql_address.clone(),
             shards: 0,
             log_end: LogEnd::Whole,
+            release: Release::own().clone(),
         };
         loop {
             let announced = if group.leadership().is_some() {
@@ -112,7 +114,8 @@ impl Shared {
                 value: Some(replication_factor.to_string()),
             };
             // The commands are one entry. So if the catalog knows the founder, it also has the settings.
-            let commands = vec![Command::JoinNode(self.join_command()), setting, Catalog::place_by_shard()];
+            let version = Command::RaiseVersion(Release::own().version);
+            let commands = vec![Command::JoinNode(self.join_command()), setting, Catalog::place_by_shard(), version];
             match propose(group, Command::Batch(commands)).await? {
                 Reply::Batch(replies) if replies.first() == Some(&Reply::Node(identity.node)) => {}
                 reply => return Err(Refusal::Protocol(format!("the founder's join came to {reply:?}"))),

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use meridian_proto::catalog::{CatalogObjectKey, NodeRole};
+use meridian_proto::release::Release;
 use meridian_proto::{CatalogVersion, StartMark};
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -153,7 +154,8 @@ impl State {
                 None
             }
             EntryPayload::Normal(command) => {
-                let Some(proposal) = Proposal::decode(&command.0) else {
+                let is_known = |proposal: &Proposal| proposal.command.version() <= Release::own().version;
+                let Some(proposal) = Proposal::decode(&command.0).filter(is_known) else {
                     // The proposer checked this command. A member that does not know it is older than the leader. If
                     // it skipped the entry, its catalog would differ from the others.
                     let what = AnyError::error("the entry holds a command that this version does not know");

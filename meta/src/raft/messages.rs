@@ -17,6 +17,7 @@ use crate::log::{CatalogImage, EntryId, ImageDecoder, Vote, decode_entry, encode
 pub(super) const APPEND: u32 = 1;
 pub(super) const VOTE: u32 = 2;
 pub(super) const SNAPSHOT: u32 = 3;
+pub(super) const INVITATION: u32 = 4;
 
 #[derive(Clone, PartialEq, Message)]
 struct IdMessage {
@@ -114,6 +115,18 @@ struct VoteMessage {
     vote: Option<BallotMessage>,
     #[prost(message, optional, tag = "3")]
     last: Option<IdMessage>,
+    /// Whether the last leader has asked the candidate to stand.
+    #[prost(bool, tag = "4")]
+    is_invited: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct InvitationMessage {
+    #[prost(message, optional, tag = "1")]
+    envelope: Option<EnvelopeMessage>,
+    /// The term of the leader that invites.
+    #[prost(uint64, tag = "2")]
+    term: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -207,13 +220,22 @@ pub(super) fn decode_append_answer(body: &[u8]) -> Option<AppendEntriesResponse<
     })
 }
 
-pub(super) fn encode_vote(envelope: EnvelopeMessage, request: &VoteRequest<u64>) -> Vec<u8> {
+pub(super) fn encode_vote(envelope: EnvelopeMessage, request: &VoteRequest<u64>, is_invited: bool) -> Vec<u8> {
     VoteMessage {
+        is_invited,
         envelope: Some(envelope),
         vote: Some(ballot_message(&request.vote)),
         last: request.last_log_id.as_ref().map(id_message),
     }
     .encode_to_vec()
+}
+
+pub(super) fn encode_invitation(envelope: EnvelopeMessage, term: u64) -> Vec<u8> {
+    InvitationMessage { envelope: Some(envelope), term }.encode_to_vec()
+}
+
+pub(super) fn decode_invitation(body: &[u8]) -> Result<u64, Refusal> {
+    InvitationMessage::decode(body).map(|message| message.term).or_else(|_| malformed())
 }
 
 pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<u64>> {
@@ -311,6 +333,13 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, 
 async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Refusal> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
+    if message.is_invited {
+        // A voter refuses all candidates while it hears its leader. It leaves that leader by entering the candidate's
+        // term with a vote for nobody, since no node has the id 0. Raft allows any member to raise its term.
+        let nobody = Ballot::new(vote.leader_id.term, 0);
+        let empty = AppendEntriesRequest { vote: nobody, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        raft.append_entries(empty).await.map_err(stopped)?;
+    }
     let request = VoteRequest { vote, last_log_id: message.last.as_ref().map(raft_id) };
     let response = raft.vote(request).await.map_err(stopped)?;
     let answer = VoteAnswer {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_client::cluster::Channels;
@@ -72,6 +72,14 @@ pub(super) struct Network {
     pub(super) expelled: Expelled,
     /// Whether this member leads but rests, so that another one is elected.
     pub(super) is_resting: Arc<AtomicBool>,
+    /// The term for which the last leader has invited this member to stand.
+    pub(super) invited_term: Arc<AtomicU64>,
+}
+
+impl Network {
+    pub(super) fn peer(&self, node: u64, address: String) -> Peer {
+        Peer { network: self.clone(), node, address }
+    }
 }
 
 /// One member as the target of messages.
@@ -86,11 +94,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer { network: self.clone(), node: target, address: node.addr.clone() }
+        self.peer(target, node.addr.clone())
     }
 }
 
 impl Peer {
+    /// Asks the member to stand for the term after this leader's.
+    pub(super) async fn invite(&self, term: u64, timeout: Duration) -> Result<(), tonic::Status> {
+        self.send(messages::INVITATION, messages::encode_invitation(self.envelope(), term), timeout).await.map(drop)
+    }
+
     async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
         let address = self.network.book.get(self.node).unwrap_or_else(|| self.address.clone());
         let mut client =
@@ -148,7 +161,8 @@ impl RaftNetwork<TypeConfig> for Peer {
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, CallError> {
-        let body = messages::encode_vote(self.envelope(), &request);
+        let is_invited = request.vote.leader_id.term == self.network.invited_term.load(Ordering::Acquire);
+        let body = messages::encode_vote(self.envelope(), &request, is_invited);
         let answer = self.send(messages::VOTE, body, option.hard_ttl()).await;
         let answer = answer.map_err(|status| RPCError::Unreachable(Unreachable::new(&status)))?;
         messages::decode_vote_answer(&answer).ok_or_else(|| malformed().into())

@@ -45,6 +45,7 @@ pub fn view() -> CatalogView {
     let mut objects = vec![CatalogObject::Table(metrics()), CatalogObject::Table(hosts())];
     for id in [2, 3] {
         objects.push(CatalogObject::Node(Node {
+            release: Default::default(),
             id: NodeId(id),
             role: NodeRole::Data,
             address: format!("dn{id}:1"),

@@ -103,6 +103,8 @@ test("the map has a box for each copy of a chunk", async () => {
   await visit("Hypertables");
   await sees("tr", /public\.readings.* ×/);
   await page.locator("rect.compressed").first().waitFor();
+  await page.locator("rect.tiered").first().waitFor();
+  await sees("td", /B in \d+ chunks/);
   const chunks = Number(await cluster.sql("SELECT count(*) FROM show_chunks('readings')"));
   assert.equal(await page.locator("rect.chunk").count(), 2 * chunks);
   await shoot("hypertables");

@@ -24,6 +24,7 @@ const SCHEMA = [
    FROM generate_series(now() - INTERVAL '11 days', now(), INTERVAL '10 minutes') time, generate_series(1, 18) turbine`,
   "ALTER TABLE readings SET (timescaledb.compress, timescaledb.compress_segmentby = 'turbine')",
   "SELECT compress_chunk(chunk) FROM show_chunks('readings', older_than => INTERVAL '4 days') chunk",
+  "SELECT tier_chunk(chunk) FROM show_chunks('readings', older_than => INTERVAL '8 days') chunk",
   "SELECT add_retention_policy('readings', INTERVAL '90 days')",
   "CREATE TABLE steps (step int NOT NULL, value float8)",
   "SELECT create_hypertable('steps', 'step', chunk_time_interval => 100)",
@@ -56,9 +57,9 @@ export class Cluster {
   async add(name, ...flags) {
     const common = [`--name=${name}`, `--data-dir=${join(this.folder, name)}`, "--shards=1", "--repair-after=8s"];
     const ports = ["sql", "cluster", "admin"].map((port) => `--${port}-listen=127.0.0.1:0`);
-    const store = `--set=backup.url=file://${this.folder}/backups`;
+    const stores = ["backup", "tier"].map((key) => `--set=${key}.url=file://${this.folder}/backups`);
     const log = openSync(join(this.folder, `${name}.log`), "a");
-    const child = spawn(BINARY, ["start", "--json", store, ...common, ...ports, ...flags], {
+    const child = spawn(BINARY, ["start", "--json", ...stores, ...common, ...ports, ...flags], {
       stdio: ["ignore", "pipe", log],
     });
     process.on("exit", () => child.kill("SIGKILL"));

@@ -1,5 +1,6 @@
-//! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards, or when it
-//! must spill. Aggregates, limits, orders and joins hold for a whole partition, so the shards run only the leaves.
+//! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards, when it
+//! must spill, or when its node is of another release. Aggregates, limits, orders and joins hold for a whole partition,
+//! so the shards run only the leaves.
 
 use std::sync::Arc;
 

@@ -154,6 +154,9 @@ impl ShardScan {
 
 impl Request {
     async fn send(&self, target: &Target) -> Result<ScanStream, Refusal> {
+        if !self.source.shares_fragments(target) {
+            return Err(Refusal::Conflict("a data node was restarted with another release".to_owned()));
+        }
         let request = wire::ScanRequest { change: Some(self.change.clone()), ..self.source.request(target) };
         self.source.cluster.scan(target.node, request, &self.fragment, &self.schema).await
     }

@@ -18,8 +18,10 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_fragment::{
+    BARE_VERSION, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
+};
 use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
-use meridian_fragment::{EachSlotExec, FRAGMENT_VERSION, SharedFragment, encode, finishes_slots};
 use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
@@ -86,6 +88,19 @@ impl Fragment for PlannedFragment {
             message: format!("statement too complex: {}", error.strip_backtrace()),
         })?;
         Ok(self.encoded.get_or_init(|| Bytes::from(bytes)).clone())
+    }
+}
+
+/// A bare scan, for a data node of another release (R43).
+struct BareScan(Bytes);
+
+impl Fragment for BareScan {
+    fn object(&self) -> Option<PlanObject> {
+        None
+    }
+
+    fn encoded(&self) -> Result<Bytes, Refusal> {
+        Ok(self.0.clone())
     }
 }
 
@@ -179,7 +194,7 @@ impl FragmentSource for ClusterSource {
             waiting: vec![target],
             later: Vec::new(),
             ready: VecDeque::new(),
-            is_too_large: false,
+            is_taken_back: false,
             gathered: None,
             current: None,
             deadline: None,
@@ -219,6 +234,11 @@ impl ClusterSource {
         route(&view, chunks.iter().map(AsRef::as_ref))
     }
 
+    /// Whether the target's node reads the fragments of this release. If not, it runs only bare scans (R43).
+    pub(crate) fn shares_fragments(&self, target: &Target) -> bool {
+        self.cluster.catalog.current().node(target.node).is_none_or(|node| node.release.shares_fragments())
+    }
+
     /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
     pub(crate) fn request(&self, target: &Target) -> wire::ScanRequest {
         let stamp = self.stamp;
@@ -226,7 +246,7 @@ impl ClusterSource {
         let version = stamp.version.max(self.cluster.catalog.current().version());
         wire::ScanRequest {
             wire_version: WIRE_VERSION,
-            fragment_version: FRAGMENT_VERSION,
+            fragment_version: fragment_version(),
             catalog_version: version.0,
             snapshot: stamp.snapshot.0,
             transaction: stamp
@@ -259,8 +279,8 @@ struct Run {
     later: Vec<Target>,
     /// Rows that were held back.
     ready: VecDeque<RecordBatch>,
-    /// Whether the shard has run out of memory for the fragment.
-    is_too_large: bool,
+    /// Whether the shard cannot run the fragment: it has run out of memory, or is of another release.
+    is_taken_back: bool,
     /// Rows of the fragment, if it runs at the gateway.
     gathered: Option<SendableRecordBatchStream>,
     current: Option<Current>,
@@ -284,7 +304,7 @@ impl Run {
                 return Ok(Some(batch));
             }
             let Some(slot) = self.later.pop() else { return Ok(None) };
-            (self.waiting, self.is_too_large, self.gathered) = (vec![slot], false, None);
+            (self.waiting, self.is_taken_back, self.gathered) = (vec![slot], false, None);
         }
     }
 
@@ -323,7 +343,7 @@ impl Run {
                 return Ok(Some(batch));
             }
             let Some(mut current) = self.current.take() else {
-                if self.waiting.len() != 1 || self.is_too_large {
+                if self.waiting.len() != 1 || self.is_taken_back {
                     return Ok(None);
                 }
                 let target = self.waiting.remove(0);
@@ -371,8 +391,18 @@ impl Run {
 
     async fn start(&mut self, target: Target) -> Result<(), Refusal> {
         let started = Instant::now();
-        let request = self.source.request(&target);
-        let scan = Box::pin(self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema));
+        let (mut request, mut bare) = (self.source.request(&target), None);
+        if !self.source.shares_fragments(&target) {
+            let bytes =
+                encode_bare(self.fragment.plan()).map_err(|error| Refusal::Protocol(error.strip_backtrace()))?;
+            let Some(bytes) = bytes else {
+                (self.waiting, self.is_taken_back) = (vec![target], true);
+                return Ok(());
+            };
+            (request.fragment_version, bare) = (BARE_VERSION, Some(BareScan(bytes.into())));
+        }
+        let fragment = bare.as_ref().map_or(self.fragment.as_ref() as &dyn Fragment, |bare| bare);
+        let scan = Box::pin(self.source.cluster.scan(target.node, request, fragment, &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
                 self.current =
@@ -407,7 +437,7 @@ impl Run {
     fn take_back(&mut self, target: Target) {
         debug!(node = %target.node, "fragment is too large for its shard, and runs at the gateway");
         self.traffic.retries.fetch_add(1, Ordering::Relaxed);
-        (self.waiting, self.is_too_large) = (vec![target], true);
+        (self.waiting, self.is_taken_back) = (vec![target], true);
     }
 
     async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {

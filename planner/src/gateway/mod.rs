@@ -32,7 +32,7 @@ use meridian_planner_syntax::tokens::IS_STORED_NAME;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use self::counters::Counters;
 pub use self::pg::Admission;
@@ -41,7 +41,7 @@ pub use self::pg::Admission;
 pub const CONNECTIONS_MAX: usize = 1000;
 /// Default limit of memory for long messages of all clients: 12 batches of 10 MB from bulk loaders at the same time.
 pub const MESSAGE_BYTES_MAX: usize = 128 << 20;
-/// Default time that running statements get to end after a shutdown has begun.
+/// Default time that statements and transactions get to end after a shutdown has begun.
 pub const DRAIN: Duration = Duration::from_secs(10);
 
 pub struct GatewayOptions {
@@ -78,6 +78,7 @@ pub struct Gateway {
     accepting: Option<JoinHandle<()>>,
     jobs: Option<JoinHandle<()>>,
     calls: Option<JoinHandle<()>>,
+    _lease: DropGuard,
 }
 
 /// Starts to serve SQL clients, and the `connections` of gRPC and HTTP. Must be called within a tokio runtime.
@@ -90,7 +91,9 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
     let (plans, usage) = (Arc::clone(&context.plans), Arc::clone(&context.activity.usage));
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
-    tokio::spawn(closing.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
+    // Transactions that go on after the door has closed may hold advisory locks.
+    let ended = CancellationToken::new();
+    tokio::spawn(ended.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
     tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
@@ -98,7 +101,16 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
     let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, drain));
     let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));
-    Gateway { counters, plans, usage, closing, accepting: Some(accepting), jobs: Some(jobs), calls: Some(calls) }
+    Gateway {
+        counters,
+        plans,
+        usage,
+        closing,
+        accepting: Some(accepting),
+        jobs: Some(jobs),
+        calls: Some(calls),
+        _lease: ended.drop_guard(),
+    }
 }
 
 impl Gateway {
@@ -118,7 +130,7 @@ impl Gateway {
         Arc::clone(&self.usage)
     }
 
-    /// Stops accepting clients, disconnects idle ones, and gives running statements the drain time to end.
+    /// Stops accepting clients, disconnects idle ones, and gives open transactions the drain time to end.
     pub async fn shutdown(mut self) {
         self.closing.cancel();
         for task in [self.accepting.take(), self.jobs.take(), self.calls.take()].into_iter().flatten() {

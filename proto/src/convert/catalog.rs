@@ -11,6 +11,7 @@ use crate::ids::{
     Slot, TableId,
 };
 use crate::modifier::Modifier;
+use crate::release::{ClusterVersion, Release};
 use crate::schema::{Column, TableSchema};
 use crate::time::{TimeRange, TimeUs};
 use crate::types::SqlType;
@@ -438,6 +439,8 @@ impl From<Node> for wire::Node {
             is_unavailable: node.standing.is_unavailable,
             is_full: node.standing.is_full,
             is_lost: node.standing.is_lost,
+            is_stopping: node.standing.is_stopping,
+            release: Some(node.release.into()),
         }
     }
 }
@@ -461,8 +464,22 @@ impl TryFrom<wire::Node> for Node {
                 is_unavailable: wire.is_unavailable,
                 is_full: wire.is_full,
                 is_lost: wire.is_lost,
+                is_stopping: wire.is_stopping,
             },
+            release: wire.release.unwrap_or_default().into(),
         })
+    }
+}
+
+impl From<Release> for wire::Release {
+    fn from(release: Release) -> Self {
+        Self { number: release.number, cluster_version: release.version.0 }
+    }
+}
+
+impl From<wire::Release> for Release {
+    fn from(wire: wire::Release) -> Self {
+        Self { number: wire.number, version: ClusterVersion(wire.cluster_version) }
     }
 }
 
@@ -710,6 +727,7 @@ mod tests {
             shards: 2,
             state: NodeState::Draining,
             standing: Standing { zone: "a".into(), is_full: true, ..Standing::default() },
+            release: Release::own().clone(),
         };
         let access =
             Node { role: NodeRole::Access, sql_address: Some("a:1".into()), state: NodeState::Dead, ..node.clone() };

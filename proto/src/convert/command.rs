@@ -10,6 +10,7 @@ use crate::ids::{
     TableId, Ts,
 };
 use crate::object::SequenceRange;
+use crate::release::ClusterVersion;
 use crate::replicas::LogEnd;
 use crate::start::{PastStart, Start};
 use crate::time::TimeUs;
@@ -226,16 +227,19 @@ impl From<Command> for wire::Command {
                 at: at.map(|at| at.0),
             }),
             Command::JoinNode(join) => Wire::JoinNode(join.into()),
-            Command::StartNode { start, address, sql_address, shards, log_end } => Wire::StartNode(wire::StartNode {
-                node: start.node.0,
-                incarnation: start.incarnation.0,
-                address,
-                sql_address,
-                shards: shards.into(),
-                mark: start.mark.0,
-                before: into_all(start.before),
-                log_end: wire::start_node::LogEnd::from(log_end).into(),
-            }),
+            Command::StartNode { start, address, sql_address, shards, log_end, release } => {
+                Wire::StartNode(wire::StartNode {
+                    release: Some(release.into()),
+                    node: start.node.0,
+                    incarnation: start.incarnation.0,
+                    address,
+                    sql_address,
+                    shards: shards.into(),
+                    mark: start.mark.0,
+                    before: into_all(start.before),
+                    log_end: wire::start_node::LogEnd::from(log_end).into(),
+                })
+            }
             Command::Placement(command) => Wire::Placement(command.into()),
             Command::SetNodeState { node, state } => {
                 Wire::SetNodeState(wire::SetNodeState { node: node.0, state: wire::NodeState::from(state).into() })
@@ -266,6 +270,8 @@ impl From<Command> for wire::Command {
             Command::AlterRole(role) => Wire::AlterRole((*role).into()),
             Command::DropRole { role } => Wire::DropRole(role.0),
             Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
+            Command::RaiseVersion(version) => Wire::RaiseVersion(version.0),
+            Command::Rehearsal => Wire::Rehearsal(true),
             Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
             Command::NoteMarks { marks, follows_gap } => {
@@ -329,6 +335,7 @@ impl TryFrom<wire::Command> for Command {
             Wire::Placement(command) => Self::Placement(command.try_into()?),
             Wire::StartNode(start) => Self::StartNode {
                 log_end: start.log_end().into(),
+                release: start.release.unwrap_or_default().into(),
                 start: Start {
                     node: NodeId(start.node),
                     incarnation: Incarnation(start.incarnation),
@@ -369,6 +376,8 @@ impl TryFrom<wire::Command> for Command {
                 let (object, change) = read_change(change)?;
                 Self::ChangeAccess { object, change }
             }
+            Wire::RaiseVersion(version) => Self::RaiseVersion(ClusterVersion(version)),
+            Wire::Rehearsal(_) => Self::Rehearsal,
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
             Wire::NoteMarks(note) => Self::NoteMarks { marks: into_all(note.marks), follows_gap: note.follows_gap },
@@ -532,6 +541,7 @@ mod tests {
                 address: "a:1".into(),
                 sql_address: None,
                 shards: 3,
+                release: crate::release::Release::own().clone(),
                 log_end: LogEnd::Unreadable,
             },
             Command::SetNodeState { node: NodeId(1), state: NodeState::Dead },

@@ -1,8 +1,8 @@
 //! Commands of placement.
 
 use super::{ConvertError, into_all, narrow, required};
-use crate::ids::{ChunkId, Epoch, GroupId, NodeId};
-use crate::placement::{ChunkStep, MoveChunk, NodeChange, PlacementCommand, TableChange};
+use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
+use crate::placement::{ChunkStep, MoveChunk, NodeChange, PlacementCommand, Stop, TableChange};
 use crate::replicas::Proposal;
 use crate::wire::placement_command as message;
 use crate::wire::{self, placement_command::Command as Wire};
@@ -43,6 +43,13 @@ impl From<PlacementCommand> for wire::PlacementCommand {
             }),
             PlacementCommand::CancelMove { operation } => Wire::CancelMove(operation),
             PlacementCommand::PauseBalancing(is_paused) => Wire::PauseBalancing(is_paused),
+            PlacementCommand::Stop(stop) => Wire::Stop(message::Stop {
+                node: stop.node.0,
+                incarnation: stop.incarnation.0,
+                peers: into_all(stop.peers),
+                chunks: into_all(stop.chunks),
+                is_last: stop.is_last,
+            }),
         };
         Self { command: Some(command) }
     }
@@ -80,6 +87,13 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
             }),
             Wire::CancelMove(operation) => Self::CancelMove { operation },
             Wire::PauseBalancing(is_paused) => Self::PauseBalancing(is_paused),
+            Wire::Stop(stop) => Self::Stop(Stop {
+                node: NodeId(stop.node),
+                incarnation: Incarnation(stop.incarnation),
+                peers: into_all(stop.peers),
+                chunks: into_all(stop.chunks),
+                is_last: stop.is_last,
+            }),
         })
     }
 }

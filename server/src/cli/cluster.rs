@@ -4,6 +4,7 @@ mod moves;
 mod survey;
 mod recover;
 mod safety;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -94,6 +95,9 @@ pub enum ClusterVerb {
     /// Found a new meta group from the data nodes, after most or all access nodes were lost for good
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
+    /// Show which release each node runs, or finalize an upgrade
+    #[command(after_help = upgrade::EXAMPLES)]
+    Upgrade(upgrade::UpgradeArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -158,6 +162,7 @@ pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
             }
         }
         ClusterVerb::Recover(args) => block_on(args.run()),
+        ClusterVerb::Upgrade(args) => block_on(args.run()),
     }
 }
 
@@ -346,9 +351,11 @@ fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String 
         ]);
     }
     format!(
-        "cluster  {}\nstate    {}\nleader   {leader}\nterm     {}\ncatalog  version {}, entry {} applied\n{}\n{members}\n{}",
+        "cluster  {}\nstate    {}\nversion  {}\nleader   {leader}\nterm     {}\n\
+         catalog  version {}, entry {} applied\n{}\n{members}\n{}",
         status.cluster_id,
         status.state,
+        upgrade::summary(status),
         status.term,
         status.catalog_version,
         status.applied,
@@ -358,8 +365,20 @@ fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String 
 }
 
 fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> Table {
-    let mut heads =
-        vec!["id", "name", "role", "state", "address", "sql", "shards", "chunks", "heartbeat", "disk free", "zone"];
+    let mut heads = vec![
+        "id",
+        "name",
+        "role",
+        "state",
+        "address",
+        "sql",
+        "shards",
+        "chunks",
+        "heartbeat",
+        "disk free",
+        "zone",
+        "release",
+    ];
     heads.extend((!ends.is_empty()).then_some("certificate"));
     let mut table = Table::new(&heads);
     for status in &status.nodes {
@@ -377,6 +396,7 @@ fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> Table {
             status.heartbeat_age_ms.map(|age| format!("{age} ms ago")).unwrap_or_default(),
             if status.disk_free_bytes > 0 { gibibytes(status.disk_free_bytes) } else { String::new() },
             node.zone.clone(),
+            node.release.clone().unwrap_or_default().number,
             ends.get(&node.id).map(|us| format!("{} days left", days_until(*us))).unwrap_or_default(),
         ]);
     }
@@ -401,6 +421,7 @@ fn status_json(status: &wire::StatusResponse, ends: &CertificateEnds) -> Value {
         "term": status.term,
         "applied": status.applied,
         "catalog_version": status.catalog_version,
+        "cluster_version": status.cluster_version,
         "members": members.collect::<Vec<_>>(),
         "nodes": nodes_json(status),
         "placement": safety::json(status),
@@ -420,6 +441,7 @@ fn nodes_json(status: &wire::StatusResponse) -> Vec<Value> {
             "sql_address": node.sql_address,
             "shards": node.shards,
             "zone": node.zone,
+            "release": node.release.as_ref().map(|release| &release.number),
             "chunks": status.chunks,
             "incarnation": node.incarnation,
             "heartbeat_age_ms": status.heartbeat_age_ms,
@@ -446,6 +468,7 @@ fn role_name(node: &wire::Node) -> &'static str {
 
 fn state_name(node: &wire::Node) -> &'static str {
     match wire::NodeState::try_from(node.state) {
+        Ok(wire::NodeState::Live) if node.is_stopping => "stopping",
         Ok(wire::NodeState::Live) if node.is_draining => "draining",
         Ok(wire::NodeState::Live) if node.is_full => "read-only",
         Ok(wire::NodeState::Live) if node.is_unavailable => "unavailable",

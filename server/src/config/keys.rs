@@ -53,6 +53,12 @@ pub const KEYS: &[Key] = &[
     },
     Key { name: "node.role", form: Form::Choice(ROLES), default: "all", meaning: "what this process is" },
     Key {
+        name: "node.drain_time",
+        form: Form::Duration,
+        default: "10s",
+        meaning: "time that transactions and scans get to end when the node is stopped",
+    },
+    Key {
         name: "node.data_dir",
         form: Form::Path,
         default: "./meridian-data",

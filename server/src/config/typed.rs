@@ -42,6 +42,7 @@ pub struct Config {
     pub voters_max: usize,
     pub heartbeat: Duration,
     pub dead_after: Duration,
+    pub drain_time: Duration,
     pub repair_after: Duration,
     pub image_every_entries: u64,
     /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
@@ -125,6 +126,7 @@ impl Config {
             join: settings.list("cluster.join"),
             voters_max: number(settings, "cluster.voters")?,
             heartbeat: Duration::from_millis(settings.count("cluster.heartbeat")),
+            drain_time: Duration::from_millis(settings.count("node.drain_time")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
             repair_after: Duration::from_millis(settings.count("cluster.repair_after")),
             image_every_entries: settings.count("cluster.image_every"),

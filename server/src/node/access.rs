@@ -102,7 +102,10 @@ impl Access {
             listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
         let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
-        self.gateway = Some(gateway::start(GatewayOptions { connections_max, message_bytes_max, ..options }, calls));
+        self.gateway = Some(gateway::start(
+            GatewayOptions { connections_max, message_bytes_max, drain: config.drain_time, ..options },
+            calls,
+        ));
         Ok(())
     }
 
@@ -112,10 +115,16 @@ impl Access {
         sources.set_access(AccessSource { member: Arc::clone(&self.member), counters, plans, usage });
     }
 
-    /// Accepts no more connections, and lets running statements finish.
+    /// Accepts no more connections, and lets open transactions end.
     pub async fn close_sql(&mut self) {
         if let Some(gateway) = self.gateway.take() {
             gateway.shutdown().await;
+        }
+    }
+
+    pub async fn hand_over(&self) {
+        if let Some(member) = self.member.read().await.as_ref() {
+            member.hand_over().await;
         }
     }
 

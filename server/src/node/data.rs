@@ -7,6 +7,7 @@ use meridian_datanode::identity::{Folder, Identity};
 use meridian_datanode::{DataNode, DataNodeOptions};
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
+use meridian_proto::release::Release;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::time::Instant;
@@ -67,6 +68,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
         node_id: identity.as_ref().map_or(0, |known| known.node.0),
         incarnation: identity.as_ref().map_or(0, |known| known.incarnation.0),
         zone: node.config.zone.clone(),
+        release: Some(Release::own().clone().into()),
     };
     loop {
         match cluster.meta.join(request.clone(), Instant::now() + JOIN_TIMEOUT).await {

@@ -6,6 +6,7 @@
 //! <data_dir>/meta.N/  the same of the group that recovery N has replaced, in a process with both roles
 //! <data_dir>/data/    a data node's identity and shards
 //! <data_dir>/join     the access nodes of a data node that `add_data_node` has added
+//! <data_dir>/cluster-version  the version of the cluster, once the node has served in it
 //! <data_dir>/sql/     what running statements of an access node do not hold in memory
 //! ```
 

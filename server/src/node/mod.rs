@@ -6,6 +6,7 @@ mod grpc;
 mod heard;
 mod access;
 mod client_port;
+mod cluster_version;
 mod data;
 mod folder;
 mod invitation;
@@ -94,6 +95,7 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
     let ports = Ports::bind(&config)?;
     let folder = DataFolder::open(&config.data_dir)?;
     folder.check(config.role)?;
+    cluster_version::check(folder.path())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("meridian")
         .thread_stack_size(STACK_BYTES)
@@ -129,8 +131,8 @@ async fn run_until_stopped(
     let started = tokio::select! {
         started = node.start(ports, admission) => started,
         // A stop during the start shuts down the parts that are already running.
-        () = stop.next() => return node.drain(stop).await.map(|()| End::Stopped),
-        () = &mut fenced => return node.drain(stop).await.map(|()| End::Restart),
+        () = stop.next() => return node.drain(stop, false).await.map(|()| End::Stopped),
+        () = &mut fenced => return node.drain(stop, false).await.map(|()| End::Restart),
     };
     if let Err(failure) = started {
         node.shutdown().await;
@@ -146,7 +148,7 @@ async fn run_until_stopped(
         () = fenced => Ok(End::Restart),
         failure = node.failed() => Err(failure),
     };
-    node.drain(stop).await?;
+    node.drain(stop, matches!(end, Ok(End::Stopped))).await?;
     end
 }
 
@@ -225,6 +227,7 @@ impl Node {
         meta.learn_addresses(self.access_addresses());
         let cluster = Cluster::start(self.channels.clone(), self.access_addresses());
         self.sources.set_cluster(cluster.clone());
+        let catalog = cluster.catalog.clone();
         if self.config.role.has_data() {
             self.waits_for("the data node to open its shards");
             let data = data::start(self, cluster.clone()).await?;
@@ -241,6 +244,9 @@ impl Node {
             access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);
         }
+        // A node that the cluster has refused must not take that cluster's version.
+        let folder = self.folder.path();
+        tokio::spawn(cluster_version::follow(folder.to_owned(), cluster_version::check(folder)?, catalog));
         self.health.set(Phase::Serving);
         Ok(())
     }
@@ -306,13 +312,33 @@ impl Node {
         }
     }
 
-    async fn drain(mut self, stop: Stop) -> Result<(), Failure> {
+    async fn drain(mut self, stop: Stop, is_orderly: bool) -> Result<(), Failure> {
         tracing::info!("draining; a second signal ends the process at once");
         stop.exit_on_next();
         self.health.set(Phase::Draining);
+        if is_orderly {
+            self.hand_over().await;
+        }
         self.shutdown().await;
         tracing::info!("ended");
         Ok(())
+    }
+
+    /// Lets transactions end, and other nodes take over (R42). Sessions may still need the chunks, and the chunks need
+    /// the meta group, so each goes before the next.
+    async fn hand_over(&mut self) {
+        if let Some(access) = &mut self.access {
+            access.close_sql().await;
+        }
+        if let Some(data) = self.data.read().await.as_ref() {
+            data.hand_over(self.config.drain_time).await;
+        }
+        if let Some(data) = self.data.write().await.take() {
+            data.shutdown().await;
+        }
+        if let Some(access) = &self.access {
+            access.hand_over().await;
+        }
     }
 
     /// Stops the parts from the outside in: first the gateway, last the server that other nodes still use.

@@ -11,14 +11,14 @@ use crate::damage::{files, flip_bit};
 const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
 
 /// Waits until every chunk has two live replicas and none is moving.
-async fn until_whole(sql: &Sql) {
+pub async fn until_whole(sql: &Sql) {
     let unsettled = "SELECT count(*) FROM meridian_information.placement WHERE live_copies <> 2 \
                      UNION ALL SELECT count(*) FROM meridian_information.moves";
     sql.wait_for(unsettled, &["0", "0"]).await;
 }
 
 /// Position of the data node that leads a table's only chunk.
-async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
+pub async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
     let name =
         sql.one(&format!("SELECT primary_node FROM meridian_information.placement WHERE table_name = '{table}'")).await;
     cluster.data.iter().position(|node| node.name() == name).unwrap()

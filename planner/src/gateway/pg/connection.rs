@@ -120,12 +120,14 @@ impl Connection<'_> {
         self.ready();
         loop {
             let idle = self.idle.take();
+            let is_open = self.implicit || self.session.transaction_status() != TransactionStatus::Idle;
+            let closing = if is_open { &self.door.overdue } else { &self.door.closing };
             let frame = tokio::select! {
                 // Requests that have already arrived are answered first, even during a shutdown.
                 biased;
                 () = self.registered.slot.terminated.cancelled() => return Ended::Fatal(shutting_down()),
                 frame = self.wire.next_frame() => frame,
-                () = self.door.closing.cancelled() => return Ended::Fatal(shutting_down()),
+                () = closing.cancelled() => return Ended::Fatal(shutting_down()),
                 error = idle::passed(idle) => return Ended::Fatal(error),
             };
             let served = match frame {

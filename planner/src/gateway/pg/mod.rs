@@ -81,6 +81,8 @@ pub struct Door {
     pub(super) admission: Admission,
     pub(super) budget: Arc<Budget>,
     pub(super) closing: CancellationToken,
+    /// Canceled when the drain time is over. Until then open transactions go on.
+    overdue: CancellationToken,
 }
 
 impl Door {
@@ -94,7 +96,16 @@ impl Door {
     ) -> Self {
         let registry = Registry::new(context.node);
         let budget = Arc::new(Budget::new(message_bytes_max));
-        Self { context, counters, registry, connections_max, admission, budget, closing }
+        Self {
+            context,
+            counters,
+            registry,
+            connections_max,
+            admission,
+            budget,
+            closing,
+            overdue: CancellationToken::new(),
+        }
     }
 }
 
@@ -126,6 +137,7 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
 pub(super) async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
     if !wait_for_all(&mut tasks, Instant::now() + drain).await {
         info!(connections = tasks.len(), "drain time is over, canceling what still runs");
+        door.overdue.cancel();
         door.registry.cancel_all(Cause::Shutdown);
         wait_for_all(&mut tasks, Instant::now() + CANCEL_GRACE).await;
     }

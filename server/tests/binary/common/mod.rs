@@ -17,7 +17,7 @@ mod script;
 pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
 pub use command::{Output, binary, meridian, run, signal_at_end, signal_child};
-pub use load::{Loader, check_rows};
+pub use load::{Loader, Outcome, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;
 pub use postgres::{Postgres, unprivileged};

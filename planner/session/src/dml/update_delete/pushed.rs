@@ -89,6 +89,10 @@ impl Session {
                 "the statement has several parts",
             ),
             (catalog.view.table(table.id).is_none_or(|of| of.kind != table.kind), "the partitioning is not committed"),
+            (
+                catalog.view.data_nodes().any(|node| !node.release.shares_fragments()),
+                "a data node runs another release",
+            ),
             (fires, "the table has row triggers"),
             (is_update && moves, "a partitioning column is set"),
             (!is_update && keys_of(table).any(|(_, key)| !key.is_plain()), "a key has an expression or a condition"),

@@ -1,0 +1,110 @@
+//! The orderly stop of a data node (R42). Its backups take over its chunks while it still runs, so that no write waits
+//! until it counts as dead. A chunk goes when no transaction has locks in it, since a new primary has none.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_client::cluster::Cluster;
+use meridian_proto::catalog::{Chunk, NodeState};
+use meridian_proto::placement::Stop;
+use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use crate::replica_roles::ReplicaRoles;
+use crate::replication::Replication;
+
+/// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
+const STEP_WAIT: Duration = Duration::from_secs(2);
+/// Longest wait for another data node to answer.
+const PEER_WAIT: Duration = Duration::from_millis(500);
+/// Longest time for which new transactions get no locks in a round. Gateways try again after 10, 30 and 70 ms.
+const CLOSED_MAX: Duration = Duration::from_millis(60);
+/// Pause before each round. Nodes that were told to stop together learn of one another in the first pause.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+const LOOK_PAUSE: Duration = Duration::from_millis(2);
+/// Most chunks of a round. Their new primaries take office at the same time, and writes wait for that.
+const CHUNKS_MAX: usize = 1024;
+
+pub struct Handover<'a> {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub cluster: &'a Cluster,
+    pub roles: &'a ReplicaRoles,
+    pub replication: &'a Replication,
+}
+
+impl Handover<'_> {
+    /// Waits until `deadline` for transactions, for scans, and for followers that are catching up.
+    pub async fn run(&self, deadline: Instant) -> Result<(), Refusal> {
+        if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
+            return Ok(());
+        }
+        self.propose(Stop::default()).await?;
+        let mut handed_count = 0;
+        while Instant::now() < deadline {
+            sleep(ROUND_PAUSE).await;
+            let (peers, view) = (self.find_peers().await, self.cluster.catalog.current());
+            let awaits = |chunk: &Chunk| chunk.primary == self.node && chunk.nodes().any(|node| peers.contains(&node));
+            let led: Vec<_> = view.chunks_on(self.node).filter(|chunk| awaits(chunk)).collect();
+            if led.is_empty() {
+                break;
+            }
+            let is_ready =
+                |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
+            let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
+            handed_count += self.round(&ready.collect::<Vec<_>>(), peers.clone()).await?;
+        }
+        let readers = self.roles.readers.so_far();
+        while !readers.have_ended() && Instant::now() < deadline {
+            sleep(LOOK_PAUSE).await;
+        }
+        self.replication.stop_following();
+        self.propose(Stop { peers: self.find_peers().await, is_last: true, ..Stop::default() }).await?;
+        let left = self.cluster.catalog.current().chunks_on(self.node).filter(|of| of.primary == self.node).count();
+        info!(chunks = handed_count, left, "handed over");
+        Ok(())
+    }
+
+    /// Hands over those of the chunks whose locks end soon, and returns their number.
+    async fn round(&self, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
+        let (locks, started) = (&self.roles.locks, Instant::now());
+        locks.close_to_newcomers(chunks);
+        let mut unlocked = locks.close_unlocked();
+        while unlocked.len() < chunks.len() && started.elapsed() < CLOSED_MAX {
+            sleep(LOOK_PAUSE).await;
+            unlocked = locks.close_unlocked();
+        }
+        locks.reopen_locked();
+        let count = unlocked.len();
+        let handed =
+            if count == 0 { Ok(()) } else { self.propose(Stop { peers, chunks: unlocked, ..Stop::default() }).await };
+        locks.close_to_newcomers(&[]);
+        handed.map(|()| count)
+    }
+
+    /// The nodes that share chunks with this one, do not stop, and answer now.
+    async fn find_peers(&self) -> Vec<NodeId> {
+        let view = self.cluster.catalog.current();
+        let partners: BTreeSet<NodeId> = view.chunks_on(self.node).flat_map(|chunk| chunk.nodes()).collect();
+        let ask = |node| async move {
+            self.cluster.renew(node, Vec::new(), Instant::now() + PEER_WAIT).await.is_ok().then_some(node)
+        };
+        let asked = partners.into_iter().filter(|node| self.is_staying(*node)).map(ask);
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    fn is_staying(&self, id: NodeId) -> bool {
+        let view = self.cluster.catalog.current();
+        id != self.node && view.node(id).is_some_and(|node| node.state == NodeState::Live && !node.standing.is_stopping)
+    }
+
+    /// Returns when this node's view shows the step.
+    async fn propose(&self, step: Stop) -> Result<(), Refusal> {
+        let (step, deadline) =
+            (Stop { node: self.node, incarnation: self.incarnation, ..step }, Instant::now() + STEP_WAIT);
+        let version = self.cluster.meta.stop(step, deadline).await?;
+        self.cluster.catalog.wait_for(version, deadline).await.map(drop)
+    }
+}

@@ -1,0 +1,149 @@
+//! Orderly stops. No node counts as dead by its silence here, so all progress comes from a handover.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use crate::common::{Cluster, Loader, Node, Outcome, Sql, check_rows, until};
+use crate::replicas::{primary_of, until_whole};
+
+const NEVER_DEAD: &str = "--set=cluster.dead_after=60s";
+const TWO_COPIES: &str = "ALTER ROLE meridian SET timescaledb.hypertable_replication_factor_default = 2";
+
+/// A cluster with the table `accounts` in two copies, and the position of its primary.
+async fn with_accounts(flags: &[&str]) -> (Cluster, Sql, usize) {
+    let cluster = Cluster::start_with(1, 2, flags);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE events (time timestamptz NOT NULL)").await;
+    sql.run("SELECT create_hypertable('events', 'time', replication_factor => 2)").await;
+    sql.run("CREATE TABLE accounts (id int PRIMARY KEY, balance int); INSERT INTO accounts VALUES (1, 0), (2, 0)")
+        .await;
+    until_whole(&sql).await;
+    let primary = primary_of(&cluster, &sql, "accounts").await;
+    (cluster, sql, primary)
+}
+
+async fn until_state(sql: &Sql, node: &Node, state: &str) {
+    let query = format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{}'", node.name());
+    sql.wait_for(&query, &[state]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_restart_in_turn_while_writes_go_on() {
+    let mut cluster = Cluster::start_with(3, 3, &[NEVER_DEAD]);
+    cluster.wait_voters(3);
+    cluster.connect().await.run(TWO_COPIES).await;
+    let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
+    let loader = Loader::start(&ports, 3).await;
+    loader.wait_acknowledged(10).await;
+    for position in 0..3 {
+        until_whole(&cluster.connect().await).await;
+        assert_eq!(cluster.data[position].stop(), Some(0));
+        until_state(&cluster.connect().await, &cluster.data[position], "down").await;
+        loader.wait_acknowledged(10).await;
+        cluster.data[position].run();
+        cluster.wait_ready();
+
+        let leader = cluster.leader();
+        assert_eq!(cluster.access[leader].stop(), Some(0));
+        assert!(cluster.access[leader].log().contains("handed over the leadership"));
+        loader.wait_acknowledged(10).await;
+        cluster.access[leader].run();
+        cluster.wait_ready();
+    }
+    let outcomes = loader.stop().await;
+    // Only the sessions of a stopped access node end.
+    let is_expected = |(_, outcome, state): &&(u64, Outcome, String)| {
+        *outcome == Outcome::Acknowledged || ["57P01", ""].contains(&state.as_str())
+    };
+    assert_eq!(outcomes.iter().find(|outcome| !is_expected(outcome)), None);
+    check_rows(&cluster.connect().await, &outcomes).await;
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn one_of_five_voters_hands_over_the_leadership() {
+    let mut cluster = Cluster::start_with(5, 0, &["--set=cluster.voters=5"]);
+    cluster.wait_voters(5);
+    let leader = cluster.leader();
+    assert_eq!(cluster.access[leader].stop(), Some(0));
+    assert!(cluster.access[leader].log().contains("handed over the leadership"));
+}
+
+#[tokio::test]
+async fn a_data_node_lets_a_transaction_with_locks_end() {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=60s"]).await;
+    let other = cluster.connect().await;
+    sql.run("BEGIN; UPDATE accounts SET balance = 5 WHERE id = 1").await;
+    cluster.data[primary].signal(Signal::SIGTERM);
+    until_state(&other, &cluster.data[primary], "stopping").await;
+    for _ in 0..20 {
+        other.run("UPDATE accounts SET balance = balance + 1 WHERE id = 2").await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    sql.run("UPDATE accounts SET balance = balance + 1 WHERE id = 1; COMMIT").await;
+    assert_eq!(cluster.data[primary].wait_end().code(), Some(0));
+    assert_eq!(other.rows("UPDATE accounts SET balance = balance + 1 WHERE id = 1 RETURNING balance").await, ["7"]);
+    assert_eq!(other.one("SELECT balance FROM accounts WHERE id = 2").await, "20");
+}
+
+#[tokio::test]
+async fn a_transaction_that_outlasts_the_drain_time_fails_whole() {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=300ms"]).await;
+    sql.run("BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE").await;
+    assert_eq!(cluster.data[primary].stop(), Some(0));
+    assert_eq!(sql.fail("UPDATE accounts SET balance = 5 WHERE id = 1; COMMIT").await.0, "40001");
+    assert_eq!(cluster.connect().await.one("SELECT sum(balance) FROM accounts").await, "0");
+}
+
+#[tokio::test]
+async fn no_chunk_is_left_to_a_backup_that_has_died_unnoticed() {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
+    cluster.data[1 - primary].kill();
+    assert_eq!(cluster.data[primary].stop(), Some(0));
+    cluster.data[primary].run();
+    cluster.data[primary].wait_ready();
+    assert_eq!(primary_of(&cluster, &sql, "accounts").await, primary);
+    assert_eq!(sql.one("SELECT count(*) FROM accounts").await, "2");
+}
+
+#[tokio::test]
+async fn a_stopped_node_keeps_its_copies_ten_times_as_long() {
+    let (mut cluster, sql, primary) = with_accounts(&["--repair-after=500ms"]).await;
+    cluster.add_data("dn3", &[]);
+    cluster.wait_ready();
+    until_whole(&sql).await;
+    let started = std::time::Instant::now();
+    assert_eq!(cluster.data[primary].stop(), Some(0));
+    until_whole(&sql).await;
+    assert!(started.elapsed() >= Duration::from_secs(5));
+}
+
+#[tokio::test]
+async fn an_access_node_lets_a_transaction_end_and_closes_other_sessions() {
+    let mut node = Node::start_with(&["--set=node.drain_time=60s"]);
+    let (open, idle) = (node.connect().await, node.connect().await);
+    open.run("CREATE TABLE notes (id int)").await;
+    open.run("BEGIN; INSERT INTO notes VALUES (1)").await;
+    node.signal(Signal::SIGTERM);
+    until("the idle session is closed", || idle.client.is_closed()).await;
+    open.run("INSERT INTO notes VALUES (2)").await;
+    open.run("COMMIT").await;
+    until("the other session is closed", || open.client.is_closed()).await;
+    assert_eq!(node.wait_end().code(), Some(0));
+    node.run();
+    node.wait_ready();
+    assert_eq!(node.connect().await.one("SELECT count(*) FROM notes").await, "2");
+}
+
+#[tokio::test]
+async fn an_idle_transaction_is_rolled_back_after_the_drain_time() {
+    let mut node = Node::start_with(&["--set=node.drain_time=200ms"]);
+    let open = node.connect().await;
+    open.run("CREATE TABLE notes (id int)").await;
+    open.run("BEGIN; INSERT INTO notes VALUES (1)").await;
+    assert_eq!(node.stop(), Some(0));
+    node.run();
+    node.wait_ready();
+    assert_eq!(node.connect().await.one("SELECT count(*) FROM notes").await, "0");
+}
