@@ -1,16 +1,18 @@
-//! The orderly stop of a data node (R42). Its backups take over its chunks while it still runs, so that no write waits
-//! until it counts as dead. A chunk goes when no transaction has locks in it, since a new primary has none.
+//! Hands chunks over to their backups (R42): all before an orderly stop, and some when their preferred node is back.
+//! A chunk goes when no transaction has locks in it, since a new primary has none.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_client::cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
-use meridian_proto::placement::Stop;
-use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
+use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
+use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
-use tracing::info;
+use tracing::{debug, info};
 
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::Replication;
@@ -27,21 +29,34 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// Most chunks of a round. Their new primaries take office at the same time, and writes wait for that.
 const CHUNKS_MAX: usize = 1024;
 
-pub struct Handover<'a> {
+pub struct Handover {
     pub node: NodeId,
     pub incarnation: Incarnation,
-    pub cluster: &'a Cluster,
-    pub roles: &'a ReplicaRoles,
-    pub replication: &'a Replication,
+    pub cluster: Cluster,
+    pub roles: Arc<ReplicaRoles>,
+    pub replication: Arc<Replication>,
+    /// Locked during a round.
+    pub round: Mutex<()>,
 }
 
-impl Handover<'_> {
-    /// Waits until `deadline` for transactions, for scans, and for followers that are catching up.
-    pub async fn run(&self, deadline: Instant) -> Result<(), Refusal> {
+impl Handover {
+    /// Makes one round for each order of the leader, which repeats an order until its chunks have gone.
+    pub async fn follow_orders(self: Arc<Self>, mut orders: mpsc::Receiver<wire::GiveBack>) {
+        while let Some(order) = orders.recv().await {
+            let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
+            let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
+            if let Err(error) = self.round(Occasion::Balance, &chunks, peers).await {
+                debug!(%error, "chunks are not given back yet");
+            }
+        }
+    }
+
+    /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for followers that are catching up.
+    pub async fn stop(&self, deadline: Instant) -> Result<(), Refusal> {
         if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
             return Ok(());
         }
-        self.propose(Stop::default()).await?;
+        self.propose(Occasion::Stopping, Vec::new(), Vec::new()).await?;
         let mut handed_count = 0;
         while Instant::now() < deadline {
             sleep(ROUND_PAUSE).await;
@@ -54,21 +69,22 @@ impl Handover<'_> {
             let is_ready =
                 |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
             let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
-            handed_count += self.round(&ready.collect::<Vec<_>>(), peers.clone()).await?;
+            handed_count += self.round(Occasion::Stopping, &ready.collect::<Vec<_>>(), peers.clone()).await?;
         }
         let readers = self.roles.readers.so_far();
         while !readers.have_ended() && Instant::now() < deadline {
             sleep(LOOK_PAUSE).await;
         }
         self.replication.stop_following();
-        self.propose(Stop { peers: self.find_peers().await, is_last: true, ..Stop::default() }).await?;
+        self.propose(Occasion::Stopped, Vec::new(), self.find_peers().await).await?;
         let left = self.cluster.catalog.current().chunks_on(self.node).filter(|of| of.primary == self.node).count();
         info!(chunks = handed_count, left, "handed over");
         Ok(())
     }
 
     /// Hands over those of the chunks whose locks end soon, and returns their number.
-    async fn round(&self, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
+    async fn round(&self, occasion: Occasion, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
+        let _round = self.round.lock().await;
         let (locks, started) = (&self.roles.locks, Instant::now());
         locks.close_to_newcomers(chunks);
         let mut unlocked = locks.close_unlocked();
@@ -78,8 +94,10 @@ impl Handover<'_> {
         }
         locks.reopen_locked();
         let count = unlocked.len();
-        let handed =
-            if count == 0 { Ok(()) } else { self.propose(Stop { peers, chunks: unlocked, ..Stop::default() }).await };
+        if count < chunks.len() {
+            info!(chunks = chunks.len() - count, "chunks with locks stay until a later round");
+        }
+        let handed = if count == 0 { Ok(()) } else { self.propose(occasion, unlocked, peers).await };
         locks.close_to_newcomers(&[]);
         handed.map(|()| count)
     }
@@ -88,10 +106,14 @@ impl Handover<'_> {
     async fn find_peers(&self) -> Vec<NodeId> {
         let view = self.cluster.catalog.current();
         let partners: BTreeSet<NodeId> = view.chunks_on(self.node).flat_map(|chunk| chunk.nodes()).collect();
+        self.answering(partners.into_iter()).await
+    }
+
+    async fn answering(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let ask = |node| async move {
             self.cluster.renew(node, Vec::new(), Instant::now() + PEER_WAIT).await.is_ok().then_some(node)
         };
-        let asked = partners.into_iter().filter(|node| self.is_staying(*node)).map(ask);
+        let asked = nodes.filter(|node| self.is_staying(*node)).map(ask);
         join_all(asked).await.into_iter().flatten().collect()
     }
 
@@ -101,10 +123,10 @@ impl Handover<'_> {
     }
 
     /// Returns when this node's view shows the step.
-    async fn propose(&self, step: Stop) -> Result<(), Refusal> {
-        let (step, deadline) =
-            (Stop { node: self.node, incarnation: self.incarnation, ..step }, Instant::now() + STEP_WAIT);
-        let version = self.cluster.meta.stop(step, deadline).await?;
+    async fn propose(&self, occasion: Occasion, chunks: Vec<ChunkId>, peers: Vec<NodeId>) -> Result<(), Refusal> {
+        let step = HandOver { node: self.node, incarnation: self.incarnation, peers, chunks, occasion };
+        let deadline = Instant::now() + STEP_WAIT;
+        let version = self.cluster.meta.place(PlacementCommand::HandOver(step), deadline).await?;
         self.cluster.catalog.wait_for(version, deadline).await.map(drop)
     }
 }

@@ -22,7 +22,7 @@ use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
 use meridian_store::Locations;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -125,6 +125,7 @@ pub struct DataNode {
     tasks: Vec<JoinHandle<()>>,
     replication: Arc<Replication>,
     watchdog: Arc<Watchdog>,
+    handover: Arc<Handover>,
     /// The task on which running writes depend. It ends after the shards.
     replicating: JoinHandle<()>,
     /// The reason why the node cannot go on, once there is one.
@@ -203,6 +204,15 @@ impl DataNode {
             tier.clone(),
             commit_history,
         );
+        let handover = Arc::new(Handover {
+            node,
+            incarnation,
+            cluster: cluster.clone(),
+            roles: Arc::clone(&roles),
+            replication: Arc::clone(&replication),
+            round: Default::default(),
+        });
+        let (give_back, orders) = mpsc::channel(1);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
         let reporter = Reporter {
@@ -213,6 +223,7 @@ impl DataNode {
             heartbeat,
             directory: directory.clone(),
             sweep: report_sweep,
+            give_back,
             roles: Arc::clone(&roles),
             replication: Arc::clone(&replication),
             watchdog: Arc::clone(&watchdog),
@@ -229,6 +240,7 @@ impl DataNode {
             keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
+            keep(&failures, "handovers", Arc::clone(&handover).follow_orders(orders)),
             keep(&failures, "end of transactions", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
@@ -244,6 +256,7 @@ impl DataNode {
             tasks,
             replication,
             watchdog,
+            handover,
             replicating,
             failed,
             _lineage: lineage,
@@ -323,11 +336,8 @@ impl DataNode {
 
     /// Lets other nodes take over before an orderly stop. Transactions with locks and scans get `drain` to end.
     pub fn hand_over(&self, drain: Duration) -> BoxFuture<'_, ()> {
-        let (Identity { node, incarnation, .. }, service) = (self.identity, &self.service.0);
-        let (cluster, roles, replication) = (&service.cluster, &*service.roles, &*self.replication);
         Box::pin(async move {
-            let handover = Handover { node, incarnation, cluster, roles, replication };
-            if let Err(error) = handover.run(Instant::now() + drain).await {
+            if let Err(error) = self.handover.stop(Instant::now() + drain).await {
                 info!(%error, "the meta group has not noted this stop");
             }
         })

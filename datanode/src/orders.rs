@@ -58,6 +58,7 @@ pub struct Reporter {
     pub directory: PathBuf,
     /// Notified when meta orders a chunk to be removed.
     pub sweep: Arc<Notify>,
+    pub give_back: mpsc::Sender<wire::GiveBack>,
     pub roles: Arc<ReplicaRoles>,
     pub replication: Arc<Replication>,
     pub watchdog: Arc<Watchdog>,
@@ -175,7 +176,7 @@ impl Reporter {
                 order = orders.message() => match order? {
                     Some(order) => {
                         (heard, is_answered) = (Instant::now(), true);
-                        self.obey(&order);
+                        self.obey(order);
                     }
                     None => return Ok(()),
                 },
@@ -198,13 +199,15 @@ impl Reporter {
         Status::failed_precondition(older.to_string())
     }
 
-    fn obey(&self, order: &wire::NodeOrder) {
+    fn obey(&self, order: wire::NodeOrder) {
         match order.order {
             // R15: an order only starts a sweep. The sweep deletes only what a confirmed view no longer lists.
             Some(wire::node_order::Order::RemoveChunk(chunk)) => {
                 debug!(chunk, version = order.catalog_version, "asked to remove a chunk");
                 self.sweep.notify_one();
             }
+            // An order that meets a full queue is repeated.
+            Some(wire::node_order::Order::GiveBack(order)) => drop(self.give_back.try_send(order)),
             Some(wire::node_order::Order::Noted(_)) | None => {}
         }
     }

@@ -14,6 +14,7 @@ mod continuous;
 mod databases;
 mod dimensions;
 mod eras;
+mod handovers;
 mod history;
 mod proposals;
 mod time_marks;
@@ -28,7 +29,7 @@ mod replicas;
 mod roles;
 mod settings;
 mod slots;
-mod stops;
+
 #[cfg(test)]
 mod tests;
 mod templates;
@@ -273,7 +274,7 @@ impl Catalog {
             PlacementCommand::Propose { node, proposals } => self.grant_proposals(node, &proposals),
             PlacementCommand::DiscardCopy { chunk, node } => self.discard_copy(chunk, node)?,
             PlacementCommand::LoseNodes { nodes, doubtful } => self.lose_nodes(&nodes, &doubtful),
-            PlacementCommand::Stop(stop) => self.stop_node(&stop),
+            PlacementCommand::HandOver(asked) => self.hand_over(&asked),
             PlacementCommand::Steer(steps) => steps.into_iter().for_each(|step| self.steer(step)),
             PlacementCommand::PlaceSlots { group, slots } => self.place_slots(group, slots),
             PlacementCommand::AlterNode { node, change } => self.alter_node(node, change)?,

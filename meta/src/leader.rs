@@ -54,6 +54,8 @@ pub struct Observed {
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
     /// When each data node last answered a call to its address.
     answers: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The answers to the next heartbeats of data nodes.
+    orders: Mutex<BTreeMap<NodeId, wire::GiveBack>>,
 }
 
 impl Observed {
@@ -71,6 +73,14 @@ impl Observed {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn take_order(&self, node: NodeId) -> Option<wire::GiveBack> {
+        self.orders().remove(&node)
+    }
+
+    fn orders(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::GiveBack>> {
+        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn note_answer(&self, node: NodeId) {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
     }
@@ -84,6 +94,7 @@ impl Observed {
 
     fn clear(&self) {
         self.reports().clear();
+        self.orders().clear();
         self.heartbeats().clear();
     }
 

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_client::cluster::{Channels, LocalMember, MetaClient};
 use meridian_proto::catalog::NodeState;
-use meridian_proto::placement::Stop;
+use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
 use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
@@ -247,8 +247,9 @@ impl Member {
         }
         // The stop comes first: of members that stop together, a later one must not invite an earlier one.
         let meta = MetaClient::new(self.shared.options.channels.clone(), addresses);
-        let stop = Stop { node: group.node(), incarnation: group.own_start().incarnation, ..Stop::default() };
-        if let Err(error) = meta.stop(Stop { is_last: true, ..stop }, Instant::now() + STOP_TIMEOUT).await {
+        let (node, incarnation) = (group.node(), group.own_start().incarnation);
+        let stop = HandOver { node, incarnation, peers: Vec::new(), chunks: Vec::new(), occasion: Occasion::Stopped };
+        if let Err(error) = meta.place(PlacementCommand::HandOver(stop), Instant::now() + STOP_TIMEOUT).await {
             return tracing::info!(%error, "the meta group has not noted this stop");
         }
         let lives =

@@ -291,7 +291,7 @@ impl Running {
         // A start sets the node's address, so a data node could otherwise take the place of an access node.
         let subject = match command {
             Command::StartNode { start, .. } => Some(start.node),
-            Command::Placement(PlacementCommand::Stop(stop)) => Some(stop.node),
+            Command::Placement(PlacementCommand::HandOver(asked)) => Some(asked.node),
             _ => None,
         };
         if subject.is_some_and(|id| self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == id))) {
@@ -532,9 +532,10 @@ impl Running {
             }
             self.timestamps.note_free_space(NodeId(report.node), report.disk_free_bytes);
             self.compare_time_zone_rules(&report);
+            let give_back = self.observed.take_order(NodeId(report.node)).map(wire::node_order::Order::GiveBack);
             self.observed.reports().insert(NodeId(report.node), report);
             let version = self.group.read(|state| state.catalog.version());
-            let order = Some(wire::node_order::Order::Noted(wire::Done {}));
+            let order = give_back.or(Some(wire::node_order::Order::Noted(wire::Done {})));
             if orders.send(Ok(wire::NodeOrder { catalog_version: version.0, order })).await.is_err() {
                 return;
             }

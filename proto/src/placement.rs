@@ -54,20 +54,28 @@ pub enum PlacementCommand {
     },
     /// Stops or resumes moves that only even out the nodes.
     PauseBalancing(bool),
-    Stop(Stop),
+    HandOver(HandOver),
 }
 
-/// A step of a node's orderly stop (R42). Each one marks the node as stopping. Steps of an earlier process are skipped.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stop {
+/// A node's request that others lead its chunks (R42). One of an earlier process is skipped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandOver {
     pub node: NodeId,
     pub incarnation: Incarnation,
     /// Data nodes that have just answered a call. No other node takes over, since it may have died unnoticed.
     pub peers: Vec<NodeId>,
-    /// Chunks that get another primary.
     pub chunks: Vec<ChunkId>,
-    /// Whether the node hands over all other chunks too, and leaves their in-sync sets.
-    pub is_last: bool,
+    pub occasion: Occasion,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// The leader has asked for it, and the node stays.
+    Balance,
+    /// The node is marked as stopping.
+    Stopping,
+    /// The node also hands over all other chunks, and leaves their in-sync sets.
+    Stopped,
 }
 
 /// The next primary and wanted nodes of a chunk that is still in `epoch`.

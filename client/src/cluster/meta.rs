@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::placement::{PlacementCommand, Stop};
+use meridian_proto::placement::PlacementCommand;
 use meridian_proto::replicas::Proposal;
 use meridian_proto::time_mark::{NoMark, TimeMark};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
@@ -165,11 +165,6 @@ impl MetaClient {
     /// Proposes a change of placement, and returns the catalog version that shows its outcome.
     pub async fn place(&self, command: PlacementCommand, deadline: Instant) -> Result<CatalogVersion, Refusal> {
         Ok(self.propose(Command::Placement(command), deadline).await?.1)
-    }
-
-    /// Proposes a step of a node's orderly stop (R42).
-    pub async fn stop(&self, step: Stop, deadline: Instant) -> Result<CatalogVersion, Refusal> {
-        self.place(PlacementCommand::Stop(step), deadline).await
     }
 
     /// Asks for other in-sync sets of chunks that `node` leads (R7).

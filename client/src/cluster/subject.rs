@@ -104,7 +104,7 @@ impl Subject {
         let is_maintenance = match command {
             Command::StartNode { .. }
             | Command::Placement(
-                PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. } | PlacementCommand::Stop(_),
+                PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. } | PlacementCommand::HandOver(_),
             )
             | Command::ReopenChunk { .. }
             | Command::ForgetChunks { .. }

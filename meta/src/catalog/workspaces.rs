@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{CatalogObjectKey, Table};
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::placement::PlacementCommand::{DiscardCopy, LoseNodes, Propose, Steer, Stop};
+use meridian_proto::placement::PlacementCommand::{DiscardCopy, HandOver, LoseNodes, Propose, Steer};
 use meridian_proto::table_lock::TableLock;
 use meridian_proto::workspace::{Claim, Workspace, WorkspaceStep, workspace_of};
 use meridian_proto::{CatalogVersion, ColumnId, NodeId, Refusal, TableId, Ts};
@@ -39,7 +39,7 @@ impl Catalog {
         match command {
             Command::Workspace { .. } => true,
             Command::StartNode { .. }
-            | Command::Placement(Propose { .. } | DiscardCopy { .. } | LoseNodes { .. } | Steer(_) | Stop(_))
+            | Command::Placement(Propose { .. } | DiscardCopy { .. } | LoseNodes { .. } | Steer(_) | HandOver(_))
             | Command::SetNodeState { .. }
             | Command::ExtendOracle { .. }
             | Command::AdvanceSequence { .. } => false,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
-use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::placement::{ChunkStep, NodeChange, PlacementCommand};
 use meridian_proto::release::{ClusterVersion, Release};
 use meridian_proto::replicas::LogPosition;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId, wire};
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
@@ -20,6 +20,8 @@ use crate::raft::Group;
 
 /// Time for which a node must have been alive before it gets its offices back.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
+/// Time that a primary gets to hand a chunk over by itself. Then the leader takes it, with or without locks.
+const GIVE_BACK_WAIT: Duration = Duration::from_secs(10);
 /// Pause after a plan, in multiples of the time that it took. A large catalog then takes a fifth of a core at most.
 const PAUSE_FACTOR: u32 = 4;
 /// Multiple of `repair_after` for a node that was stopped on purpose. It usually returns, after a reboot at worst.
@@ -46,7 +48,10 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
             info!(%node, ?change, "data node changes standing");
             attempt(group, Command::Placement(PlacementCommand::AlterNode { node, change })).await;
         }
-        for command in steering.plan(group, heard).await {
+        let mut commands = steering.plan(group, heard).await;
+        let orders = group.read(|state| steering.pick_orders(&state.catalog, &mut commands));
+        *observed.orders() = orders;
+        for command in commands {
             debug!(?command, "placement");
             attempt(group, Command::Placement(command)).await;
         }
@@ -60,6 +65,8 @@ struct Steering {
     /// The input of the last plan, if that had nothing to do.
     idle_at: Option<(CatalogVersion, Heard)>,
     planning_time: Duration,
+    /// Chunks that their primaries were asked to give back, with the time of the first order.
+    asked: BTreeMap<ChunkId, Instant>,
 }
 
 impl Steering {
@@ -98,6 +105,32 @@ impl Steering {
         (heard, changes)
     }
 
+    /// Turns the steps that only even out the primaries into orders. A primary knows when its chunk has no locks (R42).
+    fn pick_orders(
+        &mut self,
+        catalog: &Catalog,
+        commands: &mut Vec<PlacementCommand>,
+    ) -> BTreeMap<NodeId, wire::GiveBack> {
+        let (mut orders, before) = (BTreeMap::<NodeId, wire::GiveBack>::new(), std::mem::take(&mut self.asked));
+        let mut is_urgent = |step: &ChunkStep| {
+            let Some(primary) = replaced_for_balance(catalog, step) else { return true };
+            let since = before.get(&step.chunk).copied().unwrap_or_else(Instant::now);
+            self.asked.insert(step.chunk, since);
+            let order = orders.entry(primary).or_default();
+            order.chunks.push(step.chunk.0);
+            if !order.nodes.contains(&step.primary.0) {
+                order.nodes.push(step.primary.0);
+            }
+            since.elapsed() > GIVE_BACK_WAIT
+        };
+        commands.retain_mut(|command| {
+            let PlacementCommand::Steer(steps) = command else { return true };
+            steps.retain(&mut is_urgent);
+            !steps.is_empty()
+        });
+        orders
+    }
+
     fn age_of_state(&mut self, node: &Node) -> Duration {
         let now = ((node.incarnation, node.state), Instant::now());
         let known = self.since.entry(node.id).or_insert(now);
@@ -122,4 +155,13 @@ impl Steering {
         self.idle_at = input.filter(|_| commands.is_empty());
         commands
     }
+}
+
+/// The primary that a step replaces, if that one works well and keeps its copy.
+fn replaced_for_balance(catalog: &Catalog, step: &ChunkStep) -> Option<NodeId> {
+    let chunk = catalog.any_chunk(step.chunk)?;
+    let Node { id, state, standing, .. } = &**catalog.node(chunk.primary)?;
+    let is_well =
+        *state == NodeState::Live && !standing.is_full && !standing.is_unavailable && chunk.suspects.is_empty();
+    (is_well && step.primary != *id && step.wanted == chunk.wanted && chunk.wanted.contains(id)).then_some(*id)
 }

@@ -2,9 +2,10 @@
 
 use super::{ConvertError, into_all, narrow, required};
 use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
-use crate::placement::{ChunkStep, MoveChunk, NodeChange, PlacementCommand, Stop, TableChange};
+use crate::placement::{ChunkStep, HandOver, MoveChunk, NodeChange, Occasion, PlacementCommand, TableChange};
 use crate::replicas::Proposal;
 use crate::wire::placement_command as message;
+use crate::wire::placement_command::hand_over::Occasion as WireOccasion;
 use crate::wire::{self, placement_command::Command as Wire};
 
 impl From<PlacementCommand> for wire::PlacementCommand {
@@ -43,12 +44,17 @@ impl From<PlacementCommand> for wire::PlacementCommand {
             }),
             PlacementCommand::CancelMove { operation } => Wire::CancelMove(operation),
             PlacementCommand::PauseBalancing(is_paused) => Wire::PauseBalancing(is_paused),
-            PlacementCommand::Stop(stop) => Wire::Stop(message::Stop {
-                node: stop.node.0,
-                incarnation: stop.incarnation.0,
-                peers: into_all(stop.peers),
-                chunks: into_all(stop.chunks),
-                is_last: stop.is_last,
+            PlacementCommand::HandOver(asked) => Wire::HandOver(message::HandOver {
+                node: asked.node.0,
+                incarnation: asked.incarnation.0,
+                peers: into_all(asked.peers),
+                chunks: into_all(asked.chunks),
+                occasion: match asked.occasion {
+                    Occasion::Balance => WireOccasion::Balance,
+                    Occasion::Stopping => WireOccasion::Stopping,
+                    Occasion::Stopped => WireOccasion::Stopped,
+                }
+                .into(),
             }),
         };
         Self { command: Some(command) }
@@ -87,12 +93,16 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
             }),
             Wire::CancelMove(operation) => Self::CancelMove { operation },
             Wire::PauseBalancing(is_paused) => Self::PauseBalancing(is_paused),
-            Wire::Stop(stop) => Self::Stop(Stop {
-                node: NodeId(stop.node),
-                incarnation: Incarnation(stop.incarnation),
-                peers: into_all(stop.peers),
-                chunks: into_all(stop.chunks),
-                is_last: stop.is_last,
+            Wire::HandOver(asked) => Self::HandOver(HandOver {
+                occasion: match asked.occasion() {
+                    WireOccasion::Balance => Occasion::Balance,
+                    WireOccasion::Stopping => Occasion::Stopping,
+                    WireOccasion::Stopped => Occasion::Stopped,
+                },
+                node: NodeId(asked.node),
+                incarnation: Incarnation(asked.incarnation),
+                peers: into_all(asked.peers),
+                chunks: into_all(asked.chunks),
             }),
         })
     }

@@ -87,6 +87,37 @@ async fn a_data_node_lets_a_transaction_with_locks_end() {
     assert_eq!(other.one("SELECT balance FROM accounts WHERE id = 2").await, "20");
 }
 
+/// Restarts the primary of `accounts`, and opens a transaction with a lock before the chunk returns to that node.
+async fn lock_before_return() -> (Cluster, Sql, usize) {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
+    assert_eq!(cluster.data[primary].stop(), Some(0));
+    sql.run("BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE").await;
+    cluster.data[primary].run();
+    cluster.wait_ready();
+    (cluster, sql, primary)
+}
+
+async fn until_primary(cluster: &Cluster, position: usize) {
+    let query = "SELECT primary_node FROM meridian_information.placement WHERE table_name = 'accounts'";
+    cluster.connect().await.wait_for(query, &[cluster.data[position].name()]).await;
+}
+
+#[tokio::test]
+async fn a_chunk_returns_to_its_node_when_it_has_no_locks() {
+    let (cluster, sql, primary) = lock_before_return().await;
+    until("the chunk is kept", || cluster.data[1 - primary].log().contains("chunks with locks stay")).await;
+    sql.run("UPDATE accounts SET balance = 5 WHERE id = 1; COMMIT").await;
+    until_primary(&cluster, primary).await;
+    assert_eq!(sql.one("SELECT sum(balance) FROM accounts").await, "5");
+}
+
+#[tokio::test]
+async fn a_chunk_that_stays_locked_returns_all_the_same() {
+    let (cluster, sql, primary) = lock_before_return().await;
+    until_primary(&cluster, primary).await;
+    assert_eq!(sql.fail("UPDATE accounts SET balance = 5 WHERE id = 1; COMMIT").await.0, "40001");
+}
+
 #[tokio::test]
 async fn a_transaction_that_outlasts_the_drain_time_fails_whole() {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=300ms"]).await;
