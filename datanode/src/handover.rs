@@ -11,18 +11,22 @@ use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::Replication;
 
 /// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
-const STEP_WAIT: Duration = Duration::from_secs(2);
+const STEP_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for another data node to answer.
 const PEER_WAIT: Duration = Duration::from_millis(500);
-/// Longest time for which new transactions get no locks in a round. Gateways try again after 10, 30 and 70 ms.
-const CLOSED_MAX: Duration = Duration::from_millis(60);
+/// Time for which new transactions get no locks in a first round. Gateways try again after 10, 30 and 70 ms.
+const CLOSED_MIN: Duration = Duration::from_millis(60);
+/// The same time at most. It doubles while transactions overlap, since a wait is better than their failure.
+const CLOSED_MAX: Duration = Duration::from_secs(2);
+/// Time without an order after which the leader has no more chunks to be given back.
+const ORDERS_END: Duration = Duration::from_secs(3);
 /// Pause before each round. Nodes that were told to stop together learn of one another in the first pause.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
@@ -39,25 +43,52 @@ pub struct Handover {
     pub round: Mutex<()>,
 }
 
+/// The rounds for one set of chunks.
+struct Rounds {
+    occasion: Occasion,
+    began: Instant,
+    /// Time for which the next round turns new transactions away.
+    closed: Duration,
+}
+
+impl Rounds {
+    fn new(occasion: Occasion) -> Self {
+        Self { occasion, began: Instant::now(), closed: CLOSED_MIN }
+    }
+}
+
 impl Handover {
     /// Makes one round for each order of the leader, which repeats an order until its chunks have gone.
     pub async fn follow_orders(self: Arc<Self>, mut orders: mpsc::Receiver<wire::GiveBack>) {
-        while let Some(order) = orders.recv().await {
-            let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
-            let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
-            if let Err(error) = self.round(Occasion::Balance, &chunks, peers).await {
-                debug!(%error, "chunks are not given back yet");
+        while let Some(mut order) = orders.recv().await {
+            let mut rounds = Rounds::new(Occasion::Balance);
+            loop {
+                let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
+                let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
+                if let Err(error) = self.round(&mut rounds, &chunks, peers).await {
+                    debug!(%error, "chunks are not given back yet");
+                }
+                sleep(ROUND_PAUSE).await;
+                let Ok(Some(next)) = timeout(ORDERS_END, orders.recv()).await else { break };
+                order = next;
             }
         }
     }
 
+    /// Marks the node as stopping. Returns false if no other data node stays, so that nothing can be handed over.
+    pub async fn begin_stop(&self) -> Result<bool, Refusal> {
+        if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
+            return Ok(false);
+        }
+        self.propose(Occasion::Stopping, Vec::new(), Vec::new()).await.map(|()| true)
+    }
+
     /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for followers that are catching up.
     pub async fn stop(&self, deadline: Instant) -> Result<(), Refusal> {
-        if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
+        if !self.begin_stop().await? {
             return Ok(());
         }
-        self.propose(Occasion::Stopping, Vec::new(), Vec::new()).await?;
-        let mut handed_count = 0;
+        let (mut rounds, mut handed_count) = (Rounds::new(Occasion::Stopping), 0);
         while Instant::now() < deadline {
             sleep(ROUND_PAUSE).await;
             let (peers, view) = (self.find_peers().await, self.cluster.catalog.current());
@@ -69,7 +100,7 @@ impl Handover {
             let is_ready =
                 |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
             let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
-            handed_count += self.round(Occasion::Stopping, &ready.collect::<Vec<_>>(), peers.clone()).await?;
+            handed_count += self.round(&mut rounds, &ready.collect::<Vec<_>>(), peers.clone()).await?;
         }
         let readers = self.roles.readers.so_far();
         while !readers.have_ended() && Instant::now() < deadline {
@@ -83,21 +114,24 @@ impl Handover {
     }
 
     /// Hands over those of the chunks whose locks end soon, and returns their number.
-    async fn round(&self, occasion: Occasion, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
+    async fn round(&self, rounds: &mut Rounds, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
         let _round = self.round.lock().await;
         let (locks, started) = (&self.roles.locks, Instant::now());
         locks.close_to_newcomers(chunks);
         let mut unlocked = locks.close_unlocked();
-        while unlocked.len() < chunks.len() && started.elapsed() < CLOSED_MAX {
+        while unlocked.len() < chunks.len() && started.elapsed() < rounds.closed {
             sleep(LOOK_PAUSE).await;
             unlocked = locks.close_unlocked();
         }
         locks.reopen_locked();
         let count = unlocked.len();
+        // A transaction from before the first round is a long one, and turning others away would not end it.
+        let overlaps = count < chunks.len() && locks.holders().iter().all(|(_, since)| *since > rounds.began);
+        rounds.closed = if overlaps { (rounds.closed * 2).min(CLOSED_MAX) } else { CLOSED_MIN };
         if count < chunks.len() {
             info!(chunks = chunks.len() - count, "chunks with locks stay until a later round");
         }
-        let handed = if count == 0 { Ok(()) } else { self.propose(occasion, unlocked, peers).await };
+        let handed = if count == 0 { Ok(()) } else { self.propose(rounds.occasion, unlocked, peers).await };
         locks.close_to_newcomers(&[]);
         handed.map(|()| count)
     }

@@ -334,6 +334,12 @@ impl DataNode {
         self.service.usage().await
     }
 
+    /// Tells the cluster that this node is about to stop.
+    pub fn begin_stop(&self) -> BoxFuture<'_, ()> {
+        // The handover tries again, and reports a failure.
+        Box::pin(self.handover.begin_stop().map(drop))
+    }
+
     /// Lets other nodes take over before an orderly stop. Transactions with locks and scans get `drain` to end.
     pub fn hand_over(&self, drain: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {

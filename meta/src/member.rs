@@ -235,26 +235,31 @@ impl Member {
         self.service.status(Request::new(request)).await.ok()?.into_inner().placement
     }
 
-    /// Prepares an orderly stop (R42): another voter leads, and no node waits for this one any more.
+    /// Begins an orderly stop (R42). The node gets no more jobs, and no longer counts as a spare voter.
+    pub async fn begin_stop(&self) {
+        self.propose_stop(Occasion::Stopping).await;
+    }
+
+    /// Ends an orderly stop, after the last session: no node waits for this one any more, and another voter leads.
     pub async fn hand_over(&self) {
-        let Some(group) = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).clone() else { return };
-        let (peers, addresses): (Vec<NodeId>, Vec<String>) = group.read(|state| {
-            let others = state.catalog.access_nodes().filter(|node| node.id != group.node());
-            others.filter(|node| node.state == NodeState::Live).map(|node| (node.id, node.address.clone())).unzip()
+        // The entry comes first: of members that stop together, a later one must not invite an earlier one.
+        let Some(group) = self.propose_stop(Occasion::Stopped).await else { return };
+        let peers: Vec<NodeId> = group.read(|state| {
+            let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
+            live.map(|node| node.id).filter(|node| *node != group.node()).collect()
         });
-        if peers.is_empty() {
-            return;
-        }
-        // The stop comes first: of members that stop together, a later one must not invite an earlier one.
+        group.hand_over(&peers).await;
+    }
+
+    /// Returns the group if its catalog has the entry.
+    async fn propose_stop(&self, occasion: Occasion) -> Option<Group> {
+        let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let addresses = group.read(|state| state.catalog.access_nodes().map(|node| node.address.clone()).collect());
         let meta = MetaClient::new(self.shared.options.channels.clone(), addresses);
         let (node, incarnation) = (group.node(), group.own_start().incarnation);
-        let stop = HandOver { node, incarnation, peers: Vec::new(), chunks: Vec::new(), occasion: Occasion::Stopped };
-        if let Err(error) = meta.place(PlacementCommand::HandOver(stop), Instant::now() + STOP_TIMEOUT).await {
-            return tracing::info!(%error, "the meta group has not noted this stop");
-        }
-        let lives =
-            |id: &NodeId| group.read(|state| state.catalog.node(*id).is_some_and(|of| of.state == NodeState::Live));
-        group.hand_over(&peers.into_iter().filter(lives).collect::<Vec<_>>()).await;
+        let stop = HandOver { node, incarnation, peers: Vec::new(), chunks: Vec::new(), occasion };
+        let noted = meta.place(PlacementCommand::HandOver(stop), Instant::now() + STOP_TIMEOUT).await;
+        noted.inspect_err(|error| tracing::info!(%error, "the meta group has not noted this stop")).ok().map(|_| group)
     }
 
     /// Stops the member and closes its folder. If it leads, its followers elect another leader.

@@ -11,12 +11,13 @@ impl wire::PlacementStatus {
 }
 
 impl wire::StatusResponse {
-    /// Numbers of live voters and of all.
+    /// Numbers of voters that are alive and not stopping, and of all.
     #[must_use]
     pub fn voters(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members.iter().filter(|member| member.voter).map(|member| member.node).collect();
         let nodes = self.nodes.iter().filter_map(|status| status.node.as_ref());
-        (nodes.filter(|node| voters.contains(&node.id) && node.state() == wire::NodeState::Live).count(), voters.len())
+        let staying = nodes.filter(|node| node.state() == wire::NodeState::Live && !node.is_stopping);
+        (staying.filter(|node| voters.contains(&node.id)).count(), voters.len())
     }
 
     #[must_use]

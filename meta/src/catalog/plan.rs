@@ -198,6 +198,11 @@ impl Planner<'_> {
     fn plan_chunk(&mut self, group: &PlacementGroup, chunk: &Arc<Chunk>, home: &[NodeId], copies: usize) {
         let sound: Vec<NodeId> = self.catalog.sound_copies(chunk).collect();
         self.plan.health.count(&sound, chunk.primary, copies);
+        let mut staying = sound.iter().filter(|node| !self.catalog.is_stopping(**node));
+        // The other copies will be gone in a moment.
+        if let (Some(last), None, 2..) = (staying.next(), staying.next(), sound.len()) {
+            *self.plan.health.last_copies.entry(*last).or_default() += 1;
+        }
         self.plan_primary(chunk);
         if !sound.contains(&chunk.primary) {
             return;

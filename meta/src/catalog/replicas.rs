@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_proto::catalog::{Chunk, Node, NodeState};
+use meridian_proto::catalog::{Chunk, Node, NodeRole, NodeState};
 use meridian_proto::placement::ChunkStep;
 use meridian_proto::replicas::{LogEnd, LogPosition, Proposal, ReplicaSet};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -31,7 +31,10 @@ impl Catalog {
     pub(super) fn lose_nodes(&mut self, nodes: &[NodeId], doubtful: &[NodeId]) {
         for id in nodes {
             if let Some(node) = self.nodes.get(id).filter(|node| node.state == NodeState::Live) {
-                self.put_node(Node { state: NodeState::Dead, ..Node::clone(node) });
+                let mut node = Node { state: NodeState::Dead, ..Node::clone(node) };
+                // R42: an access node that fell silent during its stop may still have sessions.
+                node.standing.is_stopping &= node.role == NodeRole::Data;
+                self.put_node(node);
             }
         }
         for node in nodes {

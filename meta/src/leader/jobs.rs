@@ -30,7 +30,8 @@ pub async fn run(group: &Group, observed: &Observed, dead_after: Duration) {
 /// The live access nodes with a recent heartbeat. A run on a silent node would wait until the node counts as dead.
 fn runners(group: &Group, observed: &Observed, dead_after: Duration) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = group.read(|state| {
-        state.catalog.access_nodes().filter(|node| node.state == NodeState::Live).map(|node| node.id).collect()
+        let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
+        live.filter(|node| !node.standing.is_stopping).map(|node| node.id).collect()
     });
     nodes.retain(|node| observed.heartbeat(*node).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2));
     nodes

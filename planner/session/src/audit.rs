@@ -34,12 +34,22 @@ impl Session {
     pub(crate) fn log_statement(&self, statement: &Statement) {
         let is_wanted = match self.settings().text("log_statement") {
             "all" => true,
-            "mod" => changes_rows(statement) || changes_definitions(statement),
-            "ddl" => changes_definitions(statement),
+            "mod" => self.contains(statement, &|inner| changes_rows(inner) || changes_definitions(inner)),
+            "ddl" => self.contains(statement, &changes_definitions),
             _ => false,
         };
         if let Some(present) = self.present.as_ref().filter(|_| is_wanted) {
             info!(user = self.user, pid = self.pid, database = self.database, statement = present.query(), "statement");
+        }
+    }
+
+    /// Whether a statement is of a kind, or prepares, executes or analyzes one of that kind.
+    fn contains(&self, statement: &Statement, is_of_kind: &dyn Fn(&Statement) -> bool) -> bool {
+        match statement {
+            Statement::Prepare { statement, .. } => is_of_kind(statement),
+            Statement::Explain { options, statement } => options.analyze && self.contains(statement, is_of_kind),
+            Statement::Execute { name, .. } => self.find_prepared(name).is_ok_and(|of| is_of_kind(&of.statement)),
+            statement => is_of_kind(statement),
         }
     }
 

@@ -29,15 +29,18 @@ use tracing::{debug, info, warn};
 /// Wait before a call to the meta group is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Runs jobs until `closing` is canceled. Runs that are under way then are dropped, and run again elsewhere.
-pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken) {
+/// Runs jobs until `closing` is canceled. Runs that outlast `drain` from then on are dropped, and run again elsewhere.
+pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken, drain: Duration) {
     let mut tasks = JoinSet::new();
-    closing.run_until_cancelled(follow_leases(&context, &mut tasks)).await;
+    tokio::select! {
+        () = follow_leases(&context, &mut tasks, &closing) => {}
+        () = async { closing.cancelled().await; sleep(drain).await } => {}
+    }
     tasks.shutdown().await;
 }
 
-async fn follow_leases(context: &Arc<GatewayContext>, tasks: &mut JoinSet<()>) {
-    let own = own_lease(context).await;
+async fn follow_leases(context: &Arc<GatewayContext>, tasks: &mut JoinSet<()>, closing: &CancellationToken) {
+    let Some(own) = closing.run_until_cancelled(own_lease(context)).await else { return };
     let mut views = context.cluster.catalog.subscribe();
     // A run stays here until the view shows its end, so it starts only once. Its removal cancels it.
     let mut runs: BTreeMap<(JobId, u64), DropGuard> = BTreeMap::new();
@@ -52,9 +55,11 @@ async fn follow_leases(context: &Arc<GatewayContext>, tasks: &mut JoinSet<()>) {
                 lost.drop_guard()
             });
         }
-        while tasks.try_join_next().is_some() {}
-        if views.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            changed = views.changed() => if changed.is_err() { return },
+            Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
+            () = closing.cancelled(), if tasks.is_empty() => return,
         }
     }
 }

@@ -97,7 +97,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
     tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
-    let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
+    let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone(), drain));
     let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
     let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, drain));
     let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));

@@ -122,6 +122,12 @@ impl Access {
         }
     }
 
+    pub async fn begin_stop(&self) {
+        if let Some(member) = self.member.read().await.as_ref() {
+            member.begin_stop().await;
+        }
+    }
+
     pub async fn hand_over(&self) {
         if let Some(member) = self.member.read().await.as_ref() {
             member.hand_over().await;

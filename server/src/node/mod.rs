@@ -21,6 +21,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use meridian_client::cluster::{Channels, Cluster, MetaClient};
 use meridian_planner::gateway::pg::{Admission, WaitingRoom};
 use serde_json::json;
@@ -327,6 +328,12 @@ impl Node {
     /// Lets transactions end, and other nodes take over (R42). Sessions may still need the chunks, and the chunks need
     /// the meta group, so each goes before the next.
     async fn hand_over(&mut self) {
+        {
+            let data = self.data.read().await;
+            let (access, data) =
+                (self.access.as_ref().map(Access::begin_stop), data.as_ref().map(DataNode::begin_stop));
+            tokio::join!(OptionFuture::from(access), OptionFuture::from(data));
+        }
         if let Some(access) = &mut self.access {
             access.close_sql().await;
         }

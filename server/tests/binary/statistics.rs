@@ -107,4 +107,11 @@ async fn slow_statements_and_those_of_a_kind_are_logged() {
     let has = |parts: [&str; 2]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
     assert!(has([": statement ", "CREATE TABLE logged"]) && has(["duration_ms=", "SELECT pg_sleep(0.35)"]), "{log}");
     assert!(!log.contains("unlogged"), "{log}");
+    sql.run("SET log_statement = 'mod'").await;
+    let logged = ["EXPLAIN ANALYZE DELETE FROM logged", "PREPARE change AS DELETE FROM logged", "EXECUTE change"];
+    let others = ["EXPLAIN UPDATE logged SET v = 1", "PREPARE query AS SELECT 1", "EXECUTE query"];
+    for statement in logged.into_iter().chain(others) {
+        sql.run(statement).await;
+        assert_eq!(node.log().contains(statement), logged.contains(&statement), "{statement}");
+    }
 }

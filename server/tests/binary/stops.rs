@@ -178,3 +178,67 @@ async fn an_idle_transaction_is_rolled_back_after_the_drain_time() {
     node.wait_ready();
     assert_eq!(node.connect().await.one("SELECT count(*) FROM notes").await, "0");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_transactions_wait_for_a_handover_and_do_not_fail() {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
+    let stop = tokio_util::sync::CancellationToken::new();
+    let mut clients = Vec::new();
+    for id in [1, 2] {
+        let (sql, stop) = (cluster.connect().await, stop.clone());
+        clients.push(tokio::spawn(async move {
+            while !stop.is_cancelled() {
+                sql.run(&format!("BEGIN; SELECT FROM accounts WHERE id = {id} FOR UPDATE")).await;
+                tokio::time::sleep(Duration::from_millis(600)).await;
+                sql.run(&format!("UPDATE accounts SET balance = balance + 1 WHERE id = {id}; COMMIT")).await;
+            }
+        }));
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    assert_eq!(cluster.data[primary].stop(), Some(0));
+    stop.cancel();
+    futures::future::try_join_all(clients).await.unwrap();
+    assert_eq!(sql.one("SELECT count(*) FROM accounts WHERE balance > 0").await, "2");
+}
+
+#[tokio::test]
+async fn no_other_node_may_be_lost_while_one_stops() {
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=60s"]).await;
+    for name in ["an2", "an3"] {
+        cluster.add_access(name, &[NEVER_DEAD, "--set=node.drain_time=60s"]);
+    }
+    cluster.wait_ready();
+    cluster.wait_voters(3);
+    let safety = "SELECT may_lose_data_node, may_lose_access_node FROM meridian_information.safety";
+    sql.wait_for(safety, &["t|t"]).await;
+    let open = cluster.access[2].connect().await;
+    open.run("BEGIN; SELECT pg_advisory_xact_lock(1); SELECT FROM accounts FOR UPDATE").await;
+    cluster.access[2].signal(Signal::SIGTERM);
+    sql.wait_for(safety, &["t|f"]).await;
+    cluster.data[primary].signal(Signal::SIGTERM);
+    sql.wait_for(safety, &["f|f"]).await;
+    assert_eq!(sql.one("SELECT pg_try_advisory_lock(1)").await, "f");
+    open.run("COMMIT").await;
+    assert_eq!(cluster.access[2].wait_end().code(), Some(0));
+    assert_eq!(sql.one("SELECT pg_try_advisory_lock(1)").await, "t");
+}
+
+#[tokio::test]
+async fn a_running_job_ends_before_its_node_does() {
+    let mut node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE steps (step int)").await;
+    sql.run(
+        "CREATE PROCEDURE work(id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN \
+         INSERT INTO steps VALUES (1); COMMIT; PERFORM pg_sleep(1); INSERT INTO steps VALUES (2); END $$",
+    )
+    .await;
+    sql.run("SELECT add_job('work', '1 day')").await;
+    sql.wait_for("SELECT min(step) FROM steps", &["1"]).await;
+    assert_eq!(node.stop(), Some(0));
+    node.run();
+    node.wait_ready();
+    let sql = node.connect().await;
+    assert_eq!(sql.rows("SELECT step FROM steps ORDER BY 1").await, ["1", "2"]);
+    assert_eq!(sql.one("SELECT count(*) FROM timescaledb_information.job_errors").await, "0");
+}

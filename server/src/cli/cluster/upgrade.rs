@@ -1,6 +1,6 @@
 //! `meridian cluster upgrade`: shows how far an upgrade is, and finalizes it (R43).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use meridian_proto::command::Command;
@@ -55,11 +55,13 @@ pub fn summary(status: &wire::StatusResponse) -> String {
 }
 
 fn nodes_by_release(status: &wire::StatusResponse) -> String {
-    let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut names: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for (name, release) in releases(status).filter(|(_, release)| !release.number.is_empty()) {
-        names.entry(release.number).or_default().push(name);
+        names.entry(release.number).or_default().insert(name);
     }
-    let lines = names.iter().map(|(number, names)| format!("meridian {number}: {}", names.join(", ")));
+    let lines = names
+        .iter()
+        .map(|(number, names)| format!("meridian {number}: {}", Vec::from_iter(names.iter().copied()).join(", ")));
     lines.collect::<Vec<_>>().join("\n")
 }
 
