@@ -4,7 +4,7 @@
 //! A recovery writes the file `fence` twice: to take the node from its group, and to name the new one. Both times the
 //! process must start again. So no task, request or view of one group ever meets the other.
 //!
-//! Layout: "The fence of a data node" in `docs/format/shard.md`.
+//! Layout: "The fence of a data node" in `docs/internals/format/shard.md`.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

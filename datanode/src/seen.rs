@@ -3,7 +3,7 @@
 //! The file has two blocks, which are overwritten in turn. A torn write so leaves the previous record, and a full disk
 //! needs no new space.
 //!
-//! Layout: "The catalog that a data node has seen" in `docs/format/shard.md`.
+//! Layout: "The catalog that a data node has seen" in `docs/internals/format/shard.md`.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

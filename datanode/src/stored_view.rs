@@ -3,7 +3,7 @@
 //! The file is a whole catalog, then its changes. These overwrite zeros, so a full disk still takes them. When the
 //! zeros are used up, the file is replaced. A running node never reads it, so damage to it stops nothing.
 //!
-//! Layout: "The view of a data node" in `docs/format/shard.md`.
+//! Layout: "The view of a data node" in `docs/internals/format/shard.md`.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

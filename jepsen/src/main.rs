@@ -1,4 +1,4 @@
-//! Runs real processes under faults, and checks what their clients saw. docs/faults.md is the manual.
+//! Runs real processes under faults, and checks what their clients saw. docs/internals/faults.md is the manual.
 //!
 //! A `run` starts a `lab`, in which the clients of a `workload` record a `history` while a `nemesis` causes faults.
 //! The `checker` then tells whether the history keeps the promises, and `report` and `plot` show it.

@@ -168,7 +168,7 @@ def check_monitoring(sql, victim):
 
 def create_secrets():
     """Runs the commands of the manual, with a stand-in for kubectl that writes secrets as the kubelet would."""
-    manual = (ROOT / "docs/containers.md").read_text()
+    manual = (ROOT / "docs/operating/containers.md").read_text()
     kubectl = f"""kubectl() {{
         [ "$1 $2" = "create secret" ] || return 0
         install -D -m 0440 -g {GROUP} -t "$4" "${{5#--from-file=}}"/*

@@ -1,5 +1,5 @@
 # Three access nodes and three data nodes with TLS, and two copies of each chunk, for a namespace of their own.
-# docs/containers.md has the commands that make the three secrets.
+# docs/operating/containers.md has the commands that make the three secrets.
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: meridian }

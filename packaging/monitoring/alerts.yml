@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Each cluster is one `job`. See docs/monitoring.md.
+# Alert rules for Prometheus. Each cluster is one `job`. See docs/operating/monitoring.md.
 groups:
   - name: meridian
     rules:

@@ -1,6 +1,6 @@
 //! The record frame of all logs (WAL, Raft log): length, type, checksum, payload.
 //!
-//! Layout: "Record frame" in `docs/format/shard.md`.
+//! Layout: "Record frame" in `docs/internals/format/shard.md`.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 

@@ -213,7 +213,7 @@ const SQLSTATES: &str = "proto/src/sqlstate.rs";
 const BARE_SQLSTATES: &[&str] = &["jepsen"];
 
 /// The page that defines the rules of the data path, one heading each.
-const RULES: &str = "docs/protocol.md";
+const RULES: &str = "docs/internals/protocol.md";
 
 #[test]
 fn packages_depend_along_the_arrows() {

@@ -2,7 +2,8 @@
 //!
 //! A `location` says where a `store` is. `objects` never change, and are checked against their SHA-256 when they are
 //! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes
-//! the objects that no backup names. docs/format/backup.md describes the bytes. `tier` has the segments of old chunks.
+//! the objects that no backup names. docs/internals/format/backup.md describes the bytes. `tier` has the segments of
+//! old chunks.
 //!
 //! Modules in order; each uses only those above it.
 

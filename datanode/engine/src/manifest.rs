@@ -1,6 +1,6 @@
 //! Contents of a chunk at one position of its log: segments, staged runs, decisions, dedupe window, schema. The file
 //! is replaced as a whole. Recovery starts from it and folds the later records of the WAL.
-//! docs/format/shard.md describes the bytes.
+//! docs/internals/format/shard.md describes the bytes.
 
 mod state;
 mod v2;

@@ -1,4 +1,4 @@
-//! One entry of a chunk's log. docs/format/shard.md describes its bytes.
+//! One entry of a chunk's log. docs/internals/format/shard.md describes its bytes.
 
 pub mod columns;
 

@@ -371,7 +371,7 @@ async fn blunder(sql: &Sql) -> String {
 
 #[tokio::test]
 async fn the_commands_of_the_manual_work() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/backup.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/backup.md")).unwrap();
     let desk = Desk::new();
     let (first, sql) = desk.filled().await;
     let (mut nodes, mut time, folder) = (vec![first], String::new(), desk.folder.path());

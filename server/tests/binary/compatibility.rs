@@ -1,5 +1,5 @@
-//! Generates the last section of `docs/compatibility.md` from the tests. A test file names what it proves in comments
-//! of the form `covers function: a, b`, and likewise for `view` and `statement`.
+//! Generates the last section of `docs/reference/compatibility.md` from the tests. A test file names what it proves
+//! in comments of the form `covers function: a, b`, and likewise for `view` and `statement`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +12,7 @@ const TESTS: &str = "server/tests/binary";
 #[test]
 fn the_page_lists_what_the_tests_cover() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let (path, files) = (root.join("docs/compatibility.md"), files_in(&root.join(TESTS), ""));
+    let (path, files) = (root.join("docs/reference/compatibility.md"), files_in(&root.join(TESTS), ""));
     let page = fs::read_to_string(&path).unwrap();
     let (written, _) = page.split_once(HEADING).expect("the heading of the generated section");
     let tables = ["function", "view", "statement"].map(|kind| table(kind, &files)).concat();
@@ -20,7 +20,7 @@ fn the_page_lists_what_the_tests_cover() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, generated).unwrap();
     } else {
-        assert!(page == generated, "docs/compatibility.md is out of date; run {COMMAND}");
+        assert!(page == generated, "docs/reference/compatibility.md is out of date; run {COMMAND}");
     }
 }
 
@@ -45,7 +45,7 @@ fn table(kind: &str, files: &[(String, String)]) -> String {
         let lists = text.lines().filter_map(|line| marks.iter().find_map(|mark| line.trim().strip_prefix(mark)));
         for name in lists.flat_map(|list| list.split(", ")) {
             assert!(kind == "statement" || text.matches(name).count() > 1, "{file} never uses {name}");
-            tests.entry(name).or_default().insert(format!("[{file}](../{TESTS}/{file})"));
+            tests.entry(name).or_default().insert(format!("[{file}](../../{TESTS}/{file})"));
         }
     }
     let rows = tests.into_iter().map(|(name, links)| format!("| `{name}` | {} |\n", Vec::from_iter(links).join(", ")));

@@ -16,21 +16,21 @@ fn the_tutorial_prints_what_it_shows() {
     let backups = tempfile::tempdir().unwrap();
     let store = format!("backup.url=file://{}", backups.path().display());
     let node = Node::start_with(&["--set", store.as_str()]);
-    check(include_str!("../../../docs/tutorial.md"), &node, folder.path(), "default");
+    check(include_str!("../../../docs/start/tutorial.md"), &node, folder.path(), "default");
 }
 
 #[test]
 fn the_concepts_print_what_they_show() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(1, 2);
-    check(include_str!("../../../docs/concepts.md"), &cluster.access[0], folder.path(), "default");
+    check(include_str!("../../../docs/concepts/schema.md"), &cluster.access[0], folder.path(), "default");
 }
 
 #[test]
 fn troubleshooting_prints_what_it_shows() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start();
-    check(include_str!("../../../docs/troubleshooting.md"), &node, folder.path(), "verbose");
+    check(include_str!("../../../docs/operating/troubleshooting.md"), &node, folder.path(), "verbose");
 }
 
 fn check(page: &str, node: &Node, folder: &Path, verbosity: &str) {

@@ -1,4 +1,5 @@
-//! The promises of docs/security.md about logins, secrets, limits and files. `certificates` and `roles` have the rest.
+//! The promises of docs/operating/security.md about logins, secrets, limits and files. `certificates` and
+//! `roles` have the rest.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

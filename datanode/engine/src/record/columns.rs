@@ -1,6 +1,6 @@
 //! Rows of a log record in light encodings: strings by dictionary, numbers as offsets from the least one, floats with
 //! few decimals as integers. Every write pays for the encoder, so it packs whole bytes and tries one encoding a column;
-//! the codecs of segments are smaller and slower. docs/format/shard.md describes the bytes.
+//! the codecs of segments are smaller and slower. docs/internals/format/shard.md describes the bytes.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The Bloom filter of one column in one row group. It may only prove that a value is absent.
 //!
 //! A value has all its bits in one block, so a test reads one cache line (Putze, Sanders and Singler, "Cache-, hash-
-//! and space-efficient Bloom filters", 2007). Layout: "Filters" in `docs/format/segment.md`.
+//! and space-efficient Bloom filters", 2007). Layout: "Filters" in `docs/internals/format/segment.md`.
 
 use arrow::array::{Array, ArrayRef};
 

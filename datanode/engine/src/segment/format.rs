@@ -1,7 +1,7 @@
 //! The frame of a segment file: the header block at its start and the trailer at its end. Their outermost fields keep
 //! their places in every later version, so that an old release can report the version of a newer file.
 //!
-//! Layout: "Header block" and "Trailer" in `docs/format/segment.md`.
+//! Layout: "Header block" and "Trailer" in `docs/internals/format/segment.md`.
 
 use std::path::Path;
 

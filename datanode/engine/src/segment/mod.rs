@@ -1,5 +1,5 @@
 //! Immutable columnar files of a chunk: rows sorted by series, time and arrival, cut into row groups. Each column of a
-//! row group is one page. docs/format/segment.md describes the bytes.
+//! row group is one page. docs/internals/format/segment.md describes the bytes.
 //!
 //! [`write`] streams sorted rows into a new file. [`SegmentReader`] prunes row groups and reads columns of them. Below
 //! them, each using those before: [`encoding`] (values to bytes), `page` (compression and checksum), `zone` (zone

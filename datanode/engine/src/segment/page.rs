@@ -1,7 +1,7 @@
 //! The frame of a page: one column of one row group. Its null mask and its values are each compressed with zstd where
 //! that saves enough. Its checksum also covers the place where the page belongs.
 //!
-//! Layout: "Pages" in `docs/format/segment.md`.
+//! Layout: "Pages" in `docs/internals/format/segment.md`.
 
 use std::borrow::Cow;
 

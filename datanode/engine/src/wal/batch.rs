@@ -2,7 +2,7 @@
 //! with zeros to the next one. So no block is ever written twice, and a torn write cannot reach acknowledged records.
 //! Each record is a frame of `proto`, aligned to 64 bytes, whose payload begins with the record's place.
 //!
-//! Layout: "Batch" in `docs/format/shard.md`.
+//! Layout: "Batch" in `docs/internals/format/shard.md`.
 
 use bytes::Bytes;
 use meridian_proto::frame::{self, FRAME_HEADER_BYTES};

@@ -1,4 +1,4 @@
-//! First block of a log file: its owner and its sequence. docs/format/shard.md describes the bytes.
+//! First block of a log file: its owner and its sequence. docs/internals/format/shard.md describes the bytes.
 
 use std::fmt;
 use std::path::Path;

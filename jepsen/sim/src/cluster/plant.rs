@@ -1,4 +1,4 @@
-//! Bugs that a run can plant, each a rule of docs/protocol.md left out. The simulation must catch every one.
+//! Bugs that a run can plant, each a rule of docs/internals/protocol.md left out. The simulation must catch every one.
 
 use meridian_engine::replica::planted::Bug;
 

@@ -58,7 +58,7 @@ impl Generator {
     /// A value that takes the kind from its neighbour: a bare literal, NULL, or one of a narrower kind.
     pub fn fitting(&mut self, kind: Kind, scope: &Scope) -> String {
         match self.choices.pick(10) {
-            // Values of char(n) that meet are padded alike, as docs/sql.md says.
+            // Values of char(n) that meet are padded alike, as docs/reference/sql.md says.
             7 | 8 if kind != Kind::Char => kind.bare_literal(&mut self.choices),
             9 => "NULL".to_owned(),
             _ => {

@@ -2,7 +2,7 @@
 //! smaller, bit-packed at the cheapest width. The few values that need more bits are stored separately (PFOR, ICDE
 //! 2006), so that the jump between two series does not widen its block.
 //!
-//! Layout: "Packed" in `docs/format/segment.md`.
+//! Layout: "Packed" in `docs/internals/format/segment.md`.
 
 use std::cell::RefCell;
 use std::ops::Range;
