@@ -1,54 +1,99 @@
-//! The pages that teach. psql runs each SQL block of a page, and must print the text block that follows it.
+//! psql runs the SQL blocks of every page in order, each page on a new server.
+//!
+//! - A block must print the text block that follows it. Without such a text, it must raise no error.
+//! - SQL between a line `<!-- sql` and a line `-->` runs too, and prepares what the page takes for granted.
+//! - A page that uses the table `conditions` without creating it begins with the README's quick start.
 
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Cluster, Node, run};
+use crate::common::{Cluster, Node, documents, read_document, repository, run};
+
+const TUTORIAL: &str = "docs/start/tutorial.md";
+const TROUBLESHOOTING: &str = "docs/operating/troubleshooting.md";
+/// Its blocks need disasters between them. `backup_commands` causes these, and runs the blocks.
+const BACKUPS: &str = "docs/operating/backup.md";
+/// Pages whose examples keep two copies.
+const ON_TWO_DATA_NODES: [&str; 2] = ["docs/concepts/schema.md", "docs/operating/operations.md"];
+
+struct Example<'a> {
+    sql: &'a str,
+    shown: Option<&'a str>,
+}
 
 #[test]
 fn the_tutorial_prints_what_it_shows() {
     let folder = tempfile::tempdir().unwrap();
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/nycflights13");
+    let data = repository().join("server/data/nycflights13");
     for table in ["airlines", "flights", "weather"] {
         let packed = std::fs::File::open(data.join(format!("{table}.csv.zst"))).unwrap();
         std::fs::write(folder.path().join(format!("{table}.csv")), zstd::decode_all(packed).unwrap()).unwrap();
     }
-    let backups = tempfile::tempdir().unwrap();
-    let store = format!("backup.url=file://{}", backups.path().display());
-    let node = Node::start_with(&["--set", store.as_str()]);
-    check(include_str!("../../../docs/start/tutorial.md"), &node, folder.path(), "default");
+    let faults = faults_of(TUTORIAL, folder.path());
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
-fn the_concepts_print_what_they_show() {
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(1, 2);
-    check(include_str!("../../../docs/concepts/schema.md"), &cluster.access[0], folder.path(), "default");
+fn all_other_pages_print_what_they_show() {
+    let paths = documents().into_iter().map(|path| path.display().to_string());
+    let paths = paths.filter(|path| ![TUTORIAL, BACKUPS].contains(&path.as_str()));
+    let paths: Vec<String> = paths.filter(|path| !examples(&read_document(path)).is_empty()).collect();
+    assert!(paths.iter().any(|path| path == TROUBLESHOOTING), "{paths:?}");
+    let faults = paths.iter().flat_map(|path| faults_of(path, tempfile::tempdir().unwrap().path()));
+    let faults: Vec<String> = faults.collect();
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-#[test]
-fn troubleshooting_prints_what_it_shows() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = Node::start();
-    check(include_str!("../../../docs/operating/troubleshooting.md"), &node, folder.path(), "verbose");
-}
-
-fn check(page: &str, node: &Node, folder: &Path, verbosity: &str) {
-    let mut differences = Vec::new();
-    let examples: Vec<&str> = page.split("```sql\n").skip(1).collect();
-    assert!(!examples.is_empty(), "the page has no SQL");
-    for example in examples {
-        let (sql, rest) = example.split_once("```\n").expect("the end of an SQL block");
-        let Some((shown, _)) = rest.strip_prefix("\n```text\n").and_then(|text| text.split_once("\n```")) else {
-            panic!("no output follows:\n{sql}");
-        };
-        let printed = psql(sql, node, folder, verbosity);
-        if !fits(shown, &printed) {
-            differences.push(format!("{sql}--- the page shows\n{shown}\n--- psql prints\n{printed}\n"));
-        }
+/// Runs a page on a server that has its stores in `folder`, and describes each example that went wrong.
+fn faults_of(path: &str, folder: &Path) -> Vec<String> {
+    let stores = ["backup", "tier"].map(|store| {
+        std::fs::create_dir(folder.join(store)).unwrap();
+        format!("--set={store}.url=file://{}/{store}", folder.display())
+    });
+    let flags = stores.each_ref().map(String::as_str);
+    if ON_TWO_DATA_NODES.contains(&path) {
+        faults_on(&Cluster::start_with(1, 2, &flags).access[0], path, folder)
+    } else {
+        faults_on(&Node::start_with(&flags), path, folder)
     }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+fn faults_on(node: &Node, path: &str, folder: &Path) -> Vec<String> {
+    let (page, readme) = (read_document(path), read_document("README.md"));
+    let mut all = examples(&page);
+    let has = |words: &str| all.iter().any(|example| example.sql.contains(words));
+    if has("conditions") && !has("CREATE TABLE conditions") {
+        all.insert(0, examples(&readme).remove(0));
+    }
+    let verbosity = if path == TROUBLESHOOTING { "verbose" } else { "default" };
+    let fault = |Example { sql, shown }: Example| {
+        let printed = psql(sql, node, folder, verbosity);
+        let is_right = shown.map_or_else(|| !is_failure(&printed), |shown| fits(shown, &printed));
+        let shown = shown.unwrap_or("no error");
+        (!is_right).then(|| format!("=== {path}\n{sql}--- the page shows\n{shown}\n--- psql prints\n{printed}\n"))
+    };
+    let faults = all.into_iter().filter_map(fault).collect();
     node.assert_no_panic();
+    faults
+}
+
+fn examples(page: &str) -> Vec<Example<'_>> {
+    let marks = [("```sql\n", "```\n"), ("<!-- sql\n", "-->\n")];
+    let starts =
+        marks.iter().flat_map(|(start, end)| page.match_indices(start).map(|(at, _)| (at + start.len(), *end)));
+    let mut starts: Vec<(usize, &str)> = starts.collect();
+    starts.sort_unstable();
+    let example = |(start, end): (usize, &str)| {
+        let (sql, rest) = page[start..].split_once(end).expect("the end of an SQL block");
+        let shown = rest.strip_prefix("\n```text\n").and_then(|text| Some(text.split_once("\n```")?.0));
+        Example { sql, shown }
+    };
+    starts.into_iter().map(example).collect()
+}
+
+/// Whether the server or psql itself has reported an error.
+fn is_failure(printed: &str) -> bool {
+    ["ERROR:", "FATAL:", "error:", "invalid command"].iter().any(|word| printed.contains(word))
 }
 
 /// Results, notices and errors in the order of a terminal, without blanks at the ends of lines.

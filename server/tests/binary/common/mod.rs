@@ -3,6 +3,7 @@
 mod certs;
 mod cluster;
 mod command;
+mod documents;
 mod load;
 mod node;
 mod ports;
@@ -17,6 +18,7 @@ mod script;
 pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
 pub use command::{Output, binary, meridian, run, signal_at_end, signal_child};
+pub use documents::{assert_generated, documents, read_document, repository};
 pub use load::{Loader, Outcome, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;
