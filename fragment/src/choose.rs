@@ -12,6 +12,7 @@ use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use meridian_proto::SqlType;
 
 use crate::bound::{Bound, exact_bound_of};
 use crate::buckets::over_buckets;
@@ -48,7 +49,9 @@ pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result
     if let Some(series) = series_of(node, &trace, order) {
         return over_series(plan, &trace, series).map(Some);
     }
-    if let Some(time) = order.time
+    // The leaf of buckets takes the time column for a number, which a uuid is not.
+    let is_number = |time: &usize| *trace.leaf.table_schema().field(*time).data_type() != SqlType::Uuid.arrow();
+    if let Some(time) = order.time.filter(is_number)
         && let Some(buckets) = over_buckets(plan, time, |column| order.segment_by.contains(&column))?
     {
         return Ok(Some(buckets));

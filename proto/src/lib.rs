@@ -9,6 +9,7 @@
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
 //! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
+//! `uuidv7` reads the times of uuids.
 
 pub mod bytea;
 pub mod calendar;
@@ -22,6 +23,7 @@ pub mod types;
 pub mod modifier;
 pub mod refusal;
 pub mod release;
+pub mod uuidv7;
 pub mod schema;
 pub mod compression;
 pub mod constraint;

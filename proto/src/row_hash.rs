@@ -11,6 +11,7 @@ use arrow::error::ArrowError;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::ids::ColumnId;
+use crate::uuidv7::Uuid;
 
 /// Hash of a NULL within a list.
 const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
@@ -92,10 +93,15 @@ fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, NoHash> {
     Ok(hashes)
 }
 
-/// The values of a time column as 64-bit numbers in its own unit, in which ranges of time are given.
+/// The values of a time column as 64-bit numbers in its own unit, in which ranges of time are given. A uuid
+/// gives its time in microseconds.
 pub fn numbers_of_times(column: &ArrayRef) -> Result<Int64Array, ArrowError> {
     let numbers = match column.data_type() {
         DataType::Int64 | DataType::Timestamp(..) => cast(column, &DataType::Int64)?,
+        DataType::FixedSizeBinary(_) => {
+            let uuids = column.as_fixed_size_binary().iter();
+            return Ok(uuids.map(|uuid| Some(Uuid::of_bytes(uuid?)?.time().0)).collect());
+        }
         _ => cast(&cast(column, &DataType::Int32)?, &DataType::Int64)?,
     };
     Ok(numbers.as_primitive::<Int64Type>().clone())

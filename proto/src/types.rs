@@ -382,7 +382,16 @@ impl SqlType {
     /// Whether a column of this type can be the time dimension of a hypertable.
     #[must_use]
     pub fn is_time(&self) -> bool {
-        matches!(self, Self::Timestamptz | Self::Timestamp | Self::Date | Self::Int2 | Self::Int4 | Self::Int8)
+        matches!(
+            self.of_times(),
+            Self::Timestamptz | Self::Timestamp | Self::Date | Self::Int2 | Self::Int4 | Self::Int8
+        )
+    }
+
+    /// The type of the times in a time column of this type.
+    #[must_use]
+    pub fn of_times(&self) -> &Self {
+        if *self == Self::Uuid { &Self::Timestamptz } else { self }
     }
 }
 

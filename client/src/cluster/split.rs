@@ -9,6 +9,7 @@ use meridian_proto::catalog::{Cell, SpaceDimension, Table};
 use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{Refusal, Slot, TimeRange, TimeUs};
 
 /// Rows of one cell, in their order within the batch.
@@ -21,7 +22,7 @@ pub struct CellRows {
 /// The rows by cell, in order of first appearance.
 ///
 /// # Errors
-/// 23502 for a NULL time; `Protocol` when the batch is not of the table's schema.
+/// 23502 for a NULL time; 22023 for a uuid without one; `Protocol` when the batch is not of the table's schema.
 pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
     let Some(hypertable) = table.hypertable() else {
         let cell = Cell { table: table.id, slot: Slot(0), start: TimeUs::NEG_INFINITY };
@@ -118,6 +119,10 @@ fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
         DataType::Int32 => array.as_primitive::<Int32Type>().values().iter().map(|v| TimeUs((*v).into())).collect(),
         DataType::Int16 => array.as_primitive::<Int16Type>().values().iter().map(|v| TimeUs((*v).into())).collect(),
         DataType::Date32 => array.as_primitive::<Date32Type>().values().iter().map(|v| date_time(*v)).collect(),
+        DataType::FixedSizeBinary(16) => {
+            let uuids = array.as_fixed_size_binary().iter().flatten().filter_map(Uuid::of_bytes);
+            uuids.map(|uuid| uuid.checked_time(name)).collect::<Result<_, _>>()?
+        }
         other => return Err(Refusal::Protocol(format!("a time column of type {other}"))),
     };
     Ok(times)

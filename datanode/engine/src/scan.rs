@@ -1,6 +1,7 @@
 //! The request of a reader to a chunk, and the value types that pruning works with.
 
 pub use meridian_proto::leaf::{Buckets, Ends, Grid, Measure, Series, SortColumn, Top};
+use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};
 
 /// Most rows in one batch of a scan.
@@ -44,6 +45,27 @@ pub enum Value {
     Bytes(Vec<u8>),
     /// Unscaled value, at the column's scale.
     Decimal(i128),
+}
+
+impl Value {
+    /// The number that [`meridian_proto::row_hash::numbers_of_times`] gives for a value of a time column.
+    #[must_use]
+    pub fn time(&self) -> Option<i64> {
+        match self {
+            Self::Int(time) => Some(*time),
+            Self::Bytes(uuid) => Some(Uuid::of_bytes(uuid)?.time().0),
+            _ => None,
+        }
+    }
+}
+
+impl Bound {
+    /// Whether no value of a time column meets the bound, if its times lie in a range with both ends.
+    #[must_use]
+    pub fn excludes_times(&self, (least, greatest): (i64, i64)) -> bool {
+        let [min, max] = [&self.min, &self.max].map(|end| end.as_ref().and_then(Value::time));
+        min.is_some_and(|min| min > greatest) || max.is_some_and(|max| max < least)
+    }
 }
 
 /// How a chunk's rows are ordered in segments: by series, then time, then arrival.

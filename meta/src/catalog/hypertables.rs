@@ -205,7 +205,7 @@ fn invalid_with_hint(message: String, hint: String) -> Refusal {
 
 /// The chunk interval of a time column, in the column's unit.
 pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Refusal> {
-    let (default, max) = match time.sql_type {
+    let (default, max) = match time.sql_type.of_times() {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date => (CHUNK_INTERVAL_US_DEFAULT, i64::MAX),
         SqlType::Int2 => (10_000, i64::from(i16::MAX)),
         SqlType::Int4 => (100_000, i64::from(i32::MAX)),

@@ -14,6 +14,7 @@ use meridian_proto::continuous::{Continuous, Progress, TimeSet};
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
+use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -169,6 +170,10 @@ fn rows_within(namespace: &str, name: &str, time: &Column, times: &TimeSet) -> R
 fn time_literal(time: TimeUs, sql_type: &SqlType) -> Result<String, SqlError> {
     if sql_type.arrow().is_integer() {
         return Ok(time.to_string());
+    }
+    // Not `to_uuidv7_boundary`, which divides a millisecond. `time_bucket` keeps the rows of a millisecond together.
+    if *sql_type == SqlType::Uuid {
+        return Ok(format!("'{:032x}'::uuid", Uuid::least_at(time).0));
     }
     literal(&ScalarValue::TimestampMicrosecond(Some(time.0), None).cast_to(&sql_type.arrow())?)
 }

@@ -13,6 +13,7 @@ use meridian_client::cluster::split::date_time;
 use meridian_fragment::{Bound, bounds_of, neighbour};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::slot::{cell_of, hash_array};
+use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TableId, TimeUs};
 
 /// Chunks on one shard of a data node, which are one partition of a remote scan.
@@ -151,11 +152,20 @@ fn without_excluded_end(mut bound: Bound, predicate: &Arc<dyn PhysicalExpr>) -> 
     };
     if let Some(value) = value.map(Literal::value)
         && end.as_ref() == Some(value)
-        && let Some(next) = neighbour(value, step)
+        && let Some(next) = neighbour(value, step).or_else(|| uuid_neighbour(value, step))
     {
         *end = Some(next);
     }
     bound
+}
+
+fn uuid_neighbour(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
+    let next = Uuid(uuid_of(value)?.0.checked_add_signed(step.into())?);
+    Some(ScalarValue::FixedSizeBinary(16, Some(next.bytes().to_vec())))
+}
+
+fn uuid_of(value: &ScalarValue) -> Option<Uuid> {
+    if let ScalarValue::FixedSizeBinary(_, Some(bytes)) = value { Uuid::of_bytes(bytes) } else { None }
 }
 
 /// The chunks of `table` that may have rows within `bounds` that satisfy all `predicates`.
@@ -224,8 +234,10 @@ type TimeBound = (Option<TimeUs>, Option<TimeUs>);
 fn time_bound(table: &Table, bounds: &[Bound]) -> TimeBound {
     let position = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let bound = bounds.iter().find(|bound| Some(bound.column) == position);
-    let end = |value: &Option<ScalarValue>| value.as_ref().and_then(time_of);
-    bound.map_or((None, None), |bound| (end(&bound.min), end(&bound.max)))
+    let end = |value: &Option<ScalarValue>, of_uuid: fn(Uuid) -> TimeUs| {
+        value.as_ref().and_then(|value| time_of(value).or_else(|| uuid_of(value).map(of_uuid)))
+    };
+    bound.map_or((None, None), |bound| (end(&bound.min, Uuid::time), end(&bound.max, Uuid::time_upto)))
 }
 
 fn time_of(value: &ScalarValue) -> Option<TimeUs> {

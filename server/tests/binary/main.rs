@@ -94,6 +94,7 @@ mod time_zones;
 mod transactions;
 mod types;
 mod upgrades;
+mod uuid_times;
 mod whole_slots;
 mod wire_protocol;
 mod writers;

@@ -69,7 +69,6 @@ async fn missing_features_are_refused_with_a_reason() {
         "CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION noted()".to_owned(),
         format!("{aggregate}, count(*) FROM m, LATERAL (SELECT v) l GROUP BY 1"),
         format!("{aggregate}, sum(count(*)) OVER () FROM m GROUP BY 1"),
-        "CREATE TABLE u (id uuid) WITH (tsdb.hypertable, tsdb.partition_column = 'id')".to_owned(),
         format!("CALL merge_chunks('{chunk}', '{chunk}')"),
         format!("CALL merge_chunks(ARRAY['{chunk}', '{chunk}']::regclass[])"),
         format!("CALL merge_chunks_concurrently('{{{chunk}}}')"),

@@ -9,6 +9,7 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, partition, take};
 use arrow::datatypes::{DataType, Int64Type};
 use arrow::error::ArrowError;
+use meridian_proto::row_hash::numbers_of_times;
 
 use super::ranges::RowRanges;
 use crate::scan::Ends;
@@ -137,13 +138,15 @@ impl Runs {
     }
 }
 
-/// Times as integers in the same order; `None` for other types, and when a time is NULL.
+/// Times as integers in the same order; `None` for other types, and when a time is NULL. Uuids of one
+/// millisecond get the same integer, so all of them count as an end of their series.
 pub fn integers(times: &ArrayRef) -> Option<ArrayRef> {
     if times.null_count() > 0 {
         return None;
     }
     match times.data_type() {
         DataType::Int64 => Some(Arc::clone(times)),
+        DataType::FixedSizeBinary(16) => Some(Arc::new(numbers_of_times(times).ok()?)),
         DataType::Date32 => cast(&cast(times, &DataType::Int32).ok()?, &DataType::Int64).ok(),
         DataType::Timestamp(..) | DataType::Int16 | DataType::Int32 => cast(times, &DataType::Int64).ok(),
         _ => None,

@@ -279,6 +279,9 @@ impl Strips {
 /// Whether times never decrease, or never increase if `is_descending`.
 #[must_use]
 pub fn times_sorted(times: &ArrayRef, is_descending: bool) -> bool {
+    if let Some(uuids) = times.as_fixed_size_binary_opt() {
+        return if is_descending { uuids.iter().rev().is_sorted() } else { uuids.iter().is_sorted() };
+    }
     let Some(times) = integers(times) else { return false };
     let Some(times) = times.as_primitive_opt::<Int64Type>() else { return false };
     let mut pairs = times.values().windows(2);

@@ -16,7 +16,7 @@ use meridian_proto::{ColumnId, Lsn};
 use crate::deletion::{Candidates, Deletion, Origin};
 use crate::deletion_list::{DeletionList, RowsHit, Span};
 use crate::index::Sought;
-use crate::scan::{Bound, Value};
+use crate::scan::Bound;
 use crate::visibility::View;
 
 /// One read of a chunk's rows in memory.
@@ -36,7 +36,7 @@ pub struct Reading<'a> {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
-    /// Least and greatest value by the column's position; `None` if the column has no integers or times.
+    /// Least and greatest value by the column's position; `None` if the column has no integers, times or uuids.
     ranges: Vec<(usize, Option<(i64, i64)>)>,
     /// LSN of the last deletion that was matched with the batch.
     upto: Lsn,
@@ -49,12 +49,7 @@ pub(super) struct Findings {
 
 impl Findings {
     pub fn may_match(&mut self, batch: &RecordBatch, bounds: &[Bound]) -> bool {
-        bounds.iter().all(|bound| {
-            self.range(batch, bound.column).is_none_or(|(least, greatest)| {
-                !matches!(bound.min, Some(Value::Int(min)) if min > greatest)
-                    && !matches!(bound.max, Some(Value::Int(max)) if max < least)
-            })
-        })
+        bounds.iter().all(|bound| self.range(batch, bound.column).is_none_or(|range| !bound.excludes_times(range)))
     }
 
     /// Mask of the rows that are not deleted for this reader; `None`: none is deleted.
@@ -139,8 +134,8 @@ impl Findings {
 }
 
 fn range_of(column: &ArrayRef) -> Option<(i64, i64)> {
-    use DataType::{Date32, Int16, Int32, Int64, Timestamp};
-    let is_number = matches!(column.data_type(), Int16 | Int32 | Int64 | Date32 | Timestamp(..));
+    use DataType::{Date32, FixedSizeBinary, Int16, Int32, Int64, Timestamp};
+    let is_number = matches!(column.data_type(), Int16 | Int32 | Int64 | Date32 | Timestamp(..) | FixedSizeBinary(16));
     let numbers = is_number.then(|| numbers_of_times(column))?.ok()?;
     min(&numbers).zip(max(&numbers))
 }

@@ -9,6 +9,7 @@ use arrow::compute::interleave;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, SchemaRef, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
+use meridian_proto::SqlType;
 use meridian_proto::schema::TableSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -46,6 +47,10 @@ pub async fn sorted(rows: Unsorted, schema: &TableSchema, sort: &SortKey) -> Res
     };
     let segment_by = sort.segment_by.iter().map(position).collect::<Result<Vec<_>, _>>()?;
     let time = sort.time.as_ref().map(position).transpose()?;
+    // Merges and readers rely on the order of the column itself, and uuids of one time have an order too.
+    if time.is_some_and(|time| schema.columns[time].sql_type == SqlType::Uuid) {
+        return sorted_by(rows, schema, &RowOrder::from(sort)).await;
+    }
     let series = series_of(&rows, &segment_by).await?;
     let order = order_of(&rows, time, &series).await?;
     Ok(Sorted { rows, order, at: 0 })

@@ -9,6 +9,7 @@ use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use futures::{Stream, StreamExt};
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SegmentId, TableId, Ts};
+use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
 
 use super::encode::{ColumnEncoder, PageFacts};
@@ -261,6 +262,15 @@ impl Pending {
     }
 }
 
+/// The least and the greatest time of a page of the time column.
+fn time_range(zone: &Zone, column: &ArrayRef) -> Option<FooterRange> {
+    if let Zone::Int { min, max } = *zone {
+        return Some(FooterRange { min, max });
+    }
+    let times = numbers_of_times(column).ok()?;
+    Some(FooterRange { min: arrow::compute::min(&times)?, max: arrow::compute::max(&times)? })
+}
+
 /// One column of the last rows.
 fn tail_of(group: &[SegmentRows], at: usize, rows: usize) -> Result<ArrayRef, ArrowError> {
     let (mut parts, mut left) = (Vec::new(), rows);
@@ -407,10 +417,8 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         for at in 0..self.spec.schema.columns.len() {
             let column = whole(&group, at)?;
             let page = self.write_page(at, &column)?;
-            if self.time_column == Some(at)
-                && let Zone::Int { min, max } = page.zone
-            {
-                time = Some(FooterRange { min, max });
+            if self.time_column == Some(at) {
+                time = time_range(&page.zone, &column);
             }
             pages.push(page);
             if let Some(found) = &found

@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, TransactionId, Ts};
+use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, SqlType, TransactionId, Ts};
 
 use super::due::Due;
 use super::hits::Hits;
@@ -141,12 +141,9 @@ impl<F: DiskFile> LiveSegment<F> {
 
     /// Whether this is an object without a time within the bounds. A scan then does not need the tier.
     pub fn is_object_outside(&self, bounds: &[Bound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
-        let Some((min, max)) = self.stored.time.filter(|_| self.stored.is_object()) else { return false };
+        let Some(times) = self.stored.time.filter(|_| self.stored.is_object()) else { return false };
         let position = time.and_then(|time| schema.position_of(time));
-        bounds.iter().filter(|bound| Some(bound.column) == position).any(|bound| {
-            matches!(bound.min, Some(Value::Int(least)) if least > max)
-                || matches!(bound.max, Some(Value::Int(most)) if most < min)
-        })
+        bounds.iter().filter(|bound| Some(bound.column) == position).any(|bound| bound.excludes_times(times))
     }
 
     /// The reader of the file, which is opened at its first use.
@@ -269,7 +266,9 @@ impl PieceStatistics for Listed<'_> {
     }
 
     fn column(&self, column: &Column) -> Option<ColumnStatistics> {
-        let ends = self.stored.time.filter(|_| self.time == Some(column.id) && column.not_null)?;
+        // The times of uuids do not tell the least and the greatest uuid.
+        let has_ends = self.time == Some(column.id) && column.not_null && column.sql_type != SqlType::Uuid;
+        let ends = self.stored.time.filter(|_| has_ends)?;
         let [min, max] = [ends.0, ends.1].map(|end| Known::Value(Value::Int(end)));
         Some(ColumnStatistics { min, max, ..ColumnStatistics::default() })
     }

@@ -15,6 +15,7 @@ use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMerge
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{ChunkScanExec, EachSlotExec, SeriesCondition, SeriesJoinExec, TreeWalk, Want};
 use meridian_fragment::{check_allowed, encode, with_condition};
+use meridian_proto::SqlType;
 use meridian_proto::catalog::SpaceDimension;
 
 use self::conditions::condition_of;
@@ -110,7 +111,9 @@ impl Side<'_> {
             source_of(&self.rows, *column).is_some_and(|(leaf, column)| {
                 let table = self.scan.table_of(leaf);
                 let time = table.and_then(|table| table.schema.position_of(table.hypertable()?.time_column));
-                time == Some(column) && !leaf.table_schema().field(column).is_nullable()
+                let field = leaf.table_schema().field(column);
+                // The join compares times as numbers, which do not tell uuids apart.
+                time == Some(column) && !field.is_nullable() && *field.data_type() != SqlType::Uuid.arrow()
             })
         })
     }

@@ -381,14 +381,6 @@ pub(crate) fn check_range_type(column: &Column) -> Result<(), SqlError> {
     if column.sql_type.is_time() {
         return Ok(());
     }
-    if column.sql_type == SqlType::Uuid {
-        return Err(SqlError::unsupported(format!(
-            "partitioning by the uuid column \"{}\" is not supported",
-            column.name
-        ))
-        .with_detail("Chunks are divided and sorted by times or integers.")
-        .with_hint("Partition by a timestamptz column, which uuid_timestamp can fill."));
-    }
     let message = format!("invalid type for dimension \"{}\"", column.name);
     Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint("Use an integer, timestamp, or date type."))
 }

@@ -58,7 +58,8 @@ SELECT statement, false FROM (
     UNION ALL
     SELECT 12, rel,
            format('SELECT compress_chunk(chunk, if_not_compressed => true) FROM show_chunks(%L, older_than => %s) chunk',
-                  rel, coalesce(max(range_end_integer)::text, format('%L::%s', max(range_end), column_type)))
+                  rel, coalesce(max(range_end_integer)::text,
+                                format('%L::%s', max(range_end), replace(column_type, 'uuid', 'timestamptz'))))
     FROM chunks JOIN hypertables USING (rel) JOIN dimensions USING (rel)
     WHERE is_compressed AND dimension_number = 1 GROUP BY rel, column_type
 ) steps (stage, place, statement)

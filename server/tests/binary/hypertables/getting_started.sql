@@ -35,6 +35,5 @@ CREATE INDEX ON trips (borough, pickup DESC);
 CREATE TABLE stock_prices (ts TIMESTAMPTZ NOT NULL, ticker TEXT NOT NULL, volume BIGINT CHECK (volume >= 0))
     WITH (timescaledb.hypertable, timescaledb.segmentby='ticker');
 CREATE TABLE app_events (event_id UUID NOT NULL) WITH (tsdb.hypertable, tsdb.partition_column = 'event_id');
---> error 0A000
 SELECT hypertable_name, primary_dimension, compression_enabled FROM timescaledb_information.hypertables ORDER BY 1;
---> sensor_data|time|t; stock_prices|ts|t; trips|pickup|t
+--> app_events|event_id|t; sensor_data|time|t; stock_prices|ts|t; trips|pickup|t

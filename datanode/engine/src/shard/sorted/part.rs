@@ -3,12 +3,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
+use arrow::array::{ArrayRef, BooleanArray, FixedSizeBinaryArray, Int64Array, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::DataType;
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::uuidv7::Uuid;
+use meridian_proto::{ClusterId, Refusal, TimeUs};
 
 use super::super::Inner;
 use super::super::chunk::Chunk;
@@ -111,7 +112,9 @@ impl<D: Disk> Part<D> {
         };
         let end = segment.stored.time.map(|(min, max)| if by.descending { max } else { min });
         // A NULL might sort below this key.
-        let Some(end) = end.filter(|_| column.not_null).and_then(|end| time_of(end, &column.sql_type.arrow())) else {
+        let Some(end) =
+            end.filter(|_| column.not_null).and_then(|end| end_of(end, &column.sql_type.arrow(), by.descending))
+        else {
             return Ok(Key::default());
         };
         Ok(wanted.keys.beginnings(&[end]).map_err(flaw)?.bytes(0).into())
@@ -144,8 +147,13 @@ impl<D: Disk> Part<D> {
     }
 }
 
-fn time_of(time: i64, data_type: &DataType) -> Option<ArrayRef> {
+/// The value of a time column that sorts first among those with this time.
+fn end_of(time: i64, data_type: &DataType, is_descending: bool) -> Option<ArrayRef> {
     let array: ArrayRef = match data_type {
+        DataType::FixedSizeBinary(_) => {
+            let uuid = if is_descending { Uuid::greatest_at(TimeUs(time)) } else { Uuid::least_at(TimeUs(time)) };
+            Arc::new(FixedSizeBinaryArray::try_from_iter([uuid.bytes()].into_iter()).ok()?)
+        }
         DataType::Int64 | DataType::Timestamp(..) => Arc::new(Int64Array::from(vec![time])),
         // Narrower types are cast from a narrower integer.
         _ => cast(&Int64Array::from(vec![time]), &DataType::Int32).ok()?,

@@ -66,6 +66,7 @@ pub fn time_bound(
     catalog: &StatementCatalog,
     environment: &Arc<Environment>,
 ) -> Result<Option<TimeUs>, SqlError> {
+    let time = time.of_times();
     let value = match value.try_as_str().flatten() {
         _ if value.is_null() => return Ok(None),
         Some(text) => &constant(text, time, &environment.format)?,

@@ -8,7 +8,7 @@ use meridian_planner_catalog::continuous::{Aggregate, time_column};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::continuous::{Batches, ContinuousStatement, Refresh};
 use meridian_proto::row_hash::numbers_of_times;
-use meridian_proto::{TimeRange, TimeUs};
+use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
 
 use super::refresh::{find, range_of};
@@ -87,7 +87,8 @@ impl Session {
             (&aggregate.materialization, aggregate.stored_rows(buckets)?),
         ] {
             let time = time_column(table)?;
-            let query = format!("SELECT {function}({}) FROM ({rows}) found", quote_identifier(&time.name));
+            let reader = if time.sql_type == SqlType::Uuid { "uuid_timestamp" } else { "" };
+            let query = format!("SELECT {function}({reader}({})) FROM ({rows}) found", quote_identifier(&time.name));
             let number = numbers_of_times(self.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
             found.extend(number.map(|number| range_of(number, number, &time.sql_type).start));
         }

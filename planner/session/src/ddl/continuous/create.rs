@@ -119,7 +119,7 @@ impl Design {
         let time = time_column(&source)?;
         let call = query.bucket(&joined, &time.name, &|name| source.schema.position(name).is_some())?;
         let arguments = constant_arguments(&call, &joined, &source, planning)?;
-        let bucketing = bucketing_of(&arguments, &time.sql_type)?;
+        let bucketing = bucketing_of(&arguments, time.sql_type.of_times())?;
         check_source(&bucketing, &source, catalog)?;
         let (shown_count, bucket) = (query.column_count(), query.select_bucket(&call));
         let space = space_of(&query, &joined, &source).unwrap_or_default();
