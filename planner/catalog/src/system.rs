@@ -11,6 +11,7 @@ mod expressions;
 mod indexes;
 
 mod relations;
+mod cached;
 
 mod enums;
 mod domains;
@@ -94,6 +95,10 @@ pub(crate) fn system_table(
 }
 
 fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
+    Ok(vec![constant(definition)?, cached::rows(catalog, definition, || compute(definition, catalog))?])
+}
+
+fn compute(definition: &Definition, catalog: &StatementCatalog) -> Result<RecordBatch> {
     let rows = if definition.schema == INFORMATION_SCHEMA {
         information_schema::rows(catalog, definition.name).or_else(|| standard_usage::rows(catalog, definition.name))
     } else {
@@ -102,7 +107,7 @@ fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<Recor
     let mut rows = rows.unwrap_or_default();
     rows.extend(code::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
-    Ok(vec![constant(definition)?, batch(definition, &rows)?])
+    batch(definition, &rows)
 }
 
 /// Rows that are the same in every cluster. They are computed once.

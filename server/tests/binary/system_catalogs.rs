@@ -167,3 +167,28 @@ async fn every_column_has_the_values_of_postgresql() {
     let stated = include_str!("system_catalogs/values.txt").split_inclusive('\n').filter(|line| !line.starts_with('#'));
     assert!(differences == stated.collect::<String>(), "{differences}");
 }
+
+#[tokio::test]
+async fn cached_rows_follow_ddl_roles_and_settings() {
+    let node = Node::start();
+    let (one, other) = (node.connect().await, node.connect().await);
+    let defaults = "SELECT coalesce(string_agg(column_default, ' ' ORDER BY ordinal_position), '') \
+                    FROM information_schema.columns WHERE table_name = 't'";
+    one.run("CREATE TABLE t (wait interval DEFAULT '1 day'); CREATE ROLE stranger").await;
+    assert_eq!(one.one(defaults).await, "'1 day'::interval");
+    other.run("SET intervalstyle = iso_8601").await;
+    assert_eq!(other.one(defaults).await, "'P1D'::interval");
+    other.run("RESET intervalstyle; SET ROLE stranger").await;
+    assert_eq!(other.one(defaults).await, "");
+    other.run("RESET ROLE").await;
+    one.run("BEGIN; ALTER TABLE t ADD n int DEFAULT 7").await;
+    assert_eq!(one.one(defaults).await, "'1 day'::interval 7");
+    assert_eq!(other.one(defaults).await, "'1 day'::interval");
+    one.run("COMMIT").await;
+    assert_eq!(other.one(defaults).await, "'1 day'::interval 7");
+    let estimate = "SELECT reltuples FROM pg_class WHERE relname = 't'";
+    one.run("INSERT INTO t (n) VALUES (1), (2)").await;
+    assert_eq!(one.one(estimate).await, "-1");
+    one.run("ANALYZE t").await;
+    assert_eq!(one.one(estimate).await, "2");
+}

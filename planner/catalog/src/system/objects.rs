@@ -14,9 +14,9 @@ use meridian_proto::types::RecordType;
 
 use super::definitions::PG_CATALOG;
 use super::fixed::{FunctionRow, functions};
-use super::relations::{RelationRow, SCHEMAS, built_in, of_statement, schemas};
+use super::relations::{RelationRow, SCHEMAS, built_in, schemas};
 use super::types::{type_by_name, type_name};
-use super::{code, enums};
+use super::{cached, code, enums};
 use crate::actor::{role_id, role_name};
 use crate::relation::{Relation, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
@@ -26,7 +26,7 @@ use crate::statement_catalog::StatementCatalog;
 pub(crate) struct StatementObjects {
     pub catalog: StatementCatalog,
     /// Relations that are not built in.
-    relations: OnceLock<Vec<RelationRow>>,
+    relations: OnceLock<Arc<[RelationRow]>>,
 }
 
 impl StatementObjects {
@@ -35,11 +35,7 @@ impl StatementObjects {
     }
 
     fn relations(&self) -> &[RelationRow] {
-        self.relations.get_or_init(|| {
-            let mut relations = of_statement(&self.catalog);
-            relations.sort_by_key(|relation| relation.oid);
-            relations
-        })
+        self.relations.get_or_init(|| cached::relations(&self.catalog))
     }
 
     pub(super) fn relation(&self, oid: u32) -> Option<&RelationRow> {

@@ -196,7 +196,7 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         for default in row.columns.iter_mut().filter_map(|column| column.default.as_mut()) {
             *default = catalog.with_short_type_names(default);
         }
-        row.rows = catalog.surveyor.statistics.of(&table).map(|known| known.rows.round() as i64);
+        row.rows = estimate_of(catalog, &table);
         row.has_triggers =
             catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));
@@ -220,6 +220,11 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         relations.push(RelationRow::new(oid, schema, view, RelationKind::View, columns));
     }
     relations
+}
+
+/// The estimated rows of a table; `None` before its first survey.
+pub(super) fn estimate_of(catalog: &StatementCatalog, table: &Table) -> Option<i64> {
+    catalog.surveyor.statistics.of(table).map(|known| known.rows.round() as i64)
 }
 
 /// The OID by which clients know a view. That of a materialized view is the OID of its table.

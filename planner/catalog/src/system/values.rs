@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, new_empty_array};
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, new_null_array};
+use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 
@@ -113,20 +114,30 @@ fn nothing(column: &ColumnDefinition) -> Value {
 /// Converts rows to a batch with all columns of the relation.
 pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBatch> {
     debug_assert!(rows.iter().flatten().all(|(name, _)| definition.columns.iter().any(|column| column.name == *name)));
-    let column = |column: &ColumnDefinition| -> Result<ArrayRef> {
-        let data_type = column.column_type.arrow();
-        if rows.is_empty() {
-            return Ok(new_empty_array(&data_type));
-        }
-        let otherwise = nothing(column).scalar(&data_type)?;
-        let value = |row: &Named| match row.iter().find(|(name, _)| *name == column.name) {
-            Some((_, value)) => value.scalar(&data_type),
-            None => Ok(otherwise.clone()),
-        };
-        ScalarValue::iter_to_array(rows.iter().map(value).collect::<Result<Vec<_>>>()?)
-    };
+    let column = |column: &ColumnDefinition| array(column, rows);
     let columns = definition.columns.iter().map(column).collect::<Result<_>>()?;
     Ok(RecordBatch::try_new(Arc::clone(&definition.arrow), columns)?)
+}
+
+/// One column of the rows. Most are all numbers or all texts, and need no `ScalarValue` for each row.
+fn array(column: &ColumnDefinition, rows: &[Named]) -> Result<ArrayRef> {
+    let (data_type, otherwise) = (column.column_type.arrow(), nothing(column));
+    let named = rows.iter().map(|row| row.iter().find(|(name, _)| *name == column.name));
+    let values: Vec<_> = named.map(|named| named.map_or(&otherwise, |(_, value)| value)).collect();
+    let all = |is_of_kind: fn(&Value) -> bool| values.iter().all(|value| **value == Value::Null || is_of_kind(value));
+    if all(|_| false) {
+        return Ok(new_null_array(&data_type, rows.len()));
+    }
+    if all(|value| matches!(value, Value::Number(_))) {
+        let numbers = values.iter().map(|value| if let Value::Number(number) = value { Some(*number) } else { None });
+        let strict = CastOptions { safe: false, ..CastOptions::default() };
+        return Ok(cast_with_options(&numbers.collect::<Int64Array>(), &data_type, &strict)?);
+    }
+    if all(|value| matches!(value, Value::Text(_))) {
+        let texts = values.iter().map(|value| if let Value::Text(text) = value { Some(text) } else { None });
+        return Ok(Arc::new(texts.collect::<StringArray>()));
+    }
+    ScalarValue::iter_to_array(values.iter().map(|value| value.scalar(&data_type)).collect::<Result<Vec<_>>>()?)
 }
 
 pub(super) fn yes_or_no(is: bool) -> &'static str {
