@@ -1,9 +1,9 @@
 //! Rows of a prepared INSERT that are read from the bytes of their parameters straight into columns, as COPY reads its
-//! rows. This serves tables whose rows need no check beyond their types and NOT NULL.
+//! rows. This serves tables whose rows need no check beyond their types, NOT NULL and unique columns.
 
 use std::sync::Arc;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, NullArray};
 use bytes::Bytes;
 use meridian_pgtypes::{ColumnBuilder, Format, ValueError};
 use meridian_planner_syntax::statement::Insert;
@@ -53,28 +53,27 @@ impl BoundRows {
 
     /// Adds a row, or returns false if it needs the general way. After an error the columns are unusable.
     pub fn push(&mut self, bound: &Bound<'_>, maker: &RowMaker, format: &Format) -> Result<bool, BadParameter> {
-        let takes = |source: &Source| {
-            source.takes(bound.values[source.parameter].as_deref(), bound.is_binary[source.parameter])
-        };
-        let Some(sources) = self.sources.as_ref().filter(|sources| sources.iter().all(takes)) else { return Ok(false) };
+        let Some(sources) = self.sources.as_ref().filter(|sources| take_all(sources, bound)) else { return Ok(false) };
         if self.columns.is_empty() {
             let builder =
                 |position: &usize| ColumnBuilder::new(&maker.table.schema.columns[*position].sql_type, ROWS_EXPECTED);
             self.columns = maker.given.iter().map(builder).collect();
         }
-        for (source, column) in sources.iter().zip(&mut self.columns) {
-            let Some(bytes) = &bound.values[source.parameter] else {
-                column.push_null();
-                continue;
-            };
-            let pushed = match (bound.is_binary[source.parameter], source.narrow_bytes) {
-                (false, _) => column.push_text(bytes, format),
-                (true, None) => column.push_binary(bytes),
-                (true, Some(_)) => column.push_text(integer(bytes).to_string().as_bytes(), format),
-            };
-            pushed.map_err(|error| (source.parameter + 1, error))?;
-        }
+        sources.iter().zip(&mut self.columns).try_for_each(|(source, column)| source.push(bound, column, format))?;
         Ok(true)
+    }
+
+    /// The table's columns for a row that [`Self::push`] would take, with values only at the positions of `keys`.
+    pub fn keys(&self, bound: &Bound<'_>, keys: &[usize], maker: &RowMaker, format: &Format) -> Option<Vec<ArrayRef>> {
+        let sources = self.sources.as_ref().filter(|sources| take_all(sources, bound))?;
+        let mut columns = vec![Arc::new(NullArray::new(1)) as ArrayRef; maker.types.len()];
+        for position in keys {
+            let mut column = ColumnBuilder::new(&maker.table.schema.columns[*position].sql_type, 1);
+            let source = &sources[maker.given.iter().position(|given| given == position)?];
+            source.push(bound, &mut column, format).ok()?;
+            columns[*position] = column.finish();
+        }
+        Some(columns)
     }
 
     /// The provided columns of the rows since the last call; none if there is no row.
@@ -84,6 +83,19 @@ impl BoundRows {
 }
 
 impl Source {
+    fn push(&self, bound: &Bound<'_>, column: &mut ColumnBuilder, format: &Format) -> Result<(), BadParameter> {
+        let Some(bytes) = &bound.values[self.parameter] else {
+            column.push_null();
+            return Ok(());
+        };
+        let pushed = match (bound.is_binary[self.parameter], self.narrow_bytes) {
+            (false, _) => column.push_text(bytes, format),
+            (true, None) => column.push_binary(bytes),
+            (true, Some(_)) => column.push_text(integer(bytes).to_string().as_bytes(), format),
+        };
+        pushed.map_err(|error| (self.parameter + 1, error))
+    }
+
     /// Whether the value is sure to mean the same for its declared type and for its column.
     fn takes(&self, value: Option<&[u8]>, is_binary: bool) -> bool {
         match (value, self.narrow_bytes) {
@@ -92,6 +104,10 @@ impl Source {
             (Some(_), None) => true,
         }
     }
+}
+
+fn take_all(sources: &[Source], bound: &Bound<'_>) -> bool {
+    sources.iter().all(|of| of.takes(bound.values[of.parameter].as_deref(), bound.is_binary[of.parameter]))
 }
 
 fn sources(values: &Values, types: &[SqlType], oids: &[u32], maker: &RowMaker) -> Option<Vec<Source>> {

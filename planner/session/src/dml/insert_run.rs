@@ -6,16 +6,20 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::panics::caught;
 use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::returning::Returning;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::{BadParameter, Bound, BoundRows};
@@ -39,6 +43,10 @@ pub(crate) struct InsertRun {
     format: Format,
     /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
     bound: Option<BoundRows>,
+    /// Positions of the unique columns, which are checked before a row joins the bound ones.
+    keys: Vec<usize>,
+    /// Whether the keys of the next bound row were found free.
+    is_admitted: bool,
     pub(super) held_bytes: usize,
 }
 
@@ -89,12 +97,14 @@ impl Session {
         let held_bytes = batch.get_array_memory_size();
         self.hold(&mut writer, batch).await?;
         let outcome = self.inserted(&mut writer, insert, parameters).await?;
+        let keys = writer.key_positions();
         let is_free = maker.refuses_only_nulls()
-            && !writer.is_guarded()
+            && keys.is_some()
             && writer.returned.is_none()
             && writer.table.generated.is_empty();
-        let bound = is_free.then(BoundRows::default);
-        let run = InsertRun { first: Arc::clone(insert), writer, maker, format: self.format(), bound, held_bytes };
+        let (bound, keys, format) = (is_free.then(BoundRows::default), keys.unwrap_or_default(), self.format());
+        let run =
+            InsertRun { first: Arc::clone(insert), writer, maker, format, bound, keys, is_admitted: false, held_bytes };
         self.open_mut()?.inserts_mut().run = Some(Box::new(run));
         Ok(outcome)
     }
@@ -139,7 +149,36 @@ impl Session {
     /// Whether [`Self::insert_bound`] is worth a try.
     pub fn takes_bound_rows(&self) -> bool {
         let run = self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref());
-        run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX)
+        run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX && !run.writer.needs_own_rows())
+    }
+
+    /// Whether [`Self::admit_bound`] must precede [`Self::insert_bound`].
+    pub fn bound_rows_have_keys(&self) -> bool {
+        self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref()).is_some_and(|run| !run.keys.is_empty())
+    }
+
+    /// Locks and checks the keys of the row that [`Self::insert_bound`] must add next. Returns false if the statement
+    /// needs the general way, which also reports a violated key.
+    pub async fn admit_bound(
+        &mut self,
+        name: &str,
+        unnamed: Option<&Prepared>,
+        bound: &Bound<'_>,
+        cancel: CancellationToken,
+    ) -> Result<bool, SqlError> {
+        let Some(run) = self.run_of_bound(name, unnamed, bound) else { return Ok(false) };
+        let columns = run.bound.as_ref().and_then(|rows| rows.keys(bound, &run.keys, &run.maker, &run.format));
+        let Some(columns) = columns else { return Ok(false) };
+        let keys = RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|values| ("", values, true)))?;
+        let Some(mut run) = self.open_mut()?.inserts_mut().run.take() else { return Ok(false) };
+        run.writer.cancel = cancel;
+        let admitted = caught(self.admit(&mut run.writer, keys)).await;
+        run.is_admitted = admitted.is_ok();
+        self.open_mut()?.inserts_mut().run = Some(run);
+        match admitted {
+            Err(error) if error.sqlstate == UNIQUE_VIOLATION => Ok(false),
+            admitted => admitted.map(|_| true),
+        }
     }
 
     /// Executes the prepared statement of this name, or else `unnamed`, if it only adds its parameters to the run as
@@ -150,23 +189,29 @@ impl Session {
         unnamed: Option<&Prepared>,
         bound: &Bound<'_>,
     ) -> Result<bool, BadParameter> {
-        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name).map(|(prepared, _)| prepared) };
-        if let Some(Prepared { statement: Statement::Insert(insert), parameters, .. }) = prepared
-            && parameters.len() == bound.values.len()
-            && let Some(values) = values_for_run(insert)
-            && let Some(run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.as_deref_mut())
-            && run.fits(insert, values, &self.gateway.cluster.catalog.current())
-            && let Some(rows) = &mut run.bound
-        {
-            rows.select(insert, values, parameters, bound.oids, &run.maker);
-            run.held_bytes += bound
-                .values
-                .iter()
-                .map(|value| size_of::<u64>() + value.as_ref().map_or(0, |bytes| bytes.len()))
-                .sum::<usize>();
-            return rows.push(bound, &run.maker, &run.format);
+        let Some(InsertRun { bound: Some(rows), maker, format, held_bytes, .. }) =
+            self.run_of_bound(name, unnamed, bound)
+        else {
+            return Ok(false);
+        };
+        let bytes = bound.values.iter().map(|value| size_of::<u64>() + value.as_ref().map_or(0, |bytes| bytes.len()));
+        *held_bytes += bytes.sum::<usize>();
+        rows.push(bound, maker, format)
+    }
+
+    /// The run, ready for an execution of the statement; `None` if the statement does not belong to it.
+    fn run_of_bound(&mut self, name: &str, unnamed: Option<&Prepared>, bound: &Bound<'_>) -> Option<&mut InsertRun> {
+        let run = self.transaction.as_mut()?.inserts_mut().run.as_deref_mut()?;
+        // The run has noted the row's keys, so the row must join it even if the catalog has changed meanwhile.
+        if std::mem::take(&mut run.is_admitted) {
+            return Some(run);
         }
-        Ok(false)
+        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name).map(|(prepared, _)| prepared) };
+        let Prepared { statement: Statement::Insert(insert), parameters, .. } = prepared? else { return None };
+        let values = values_for_run(insert).filter(|_| parameters.len() == bound.values.len())?;
+        let fits = run.fits(insert, values, &self.gateway.cluster.catalog.current());
+        run.bound.as_mut().filter(|_| fits)?.select(insert, values, parameters, bound.oids, &run.maker);
+        Some(run)
     }
 
     async fn add_to_run(
@@ -207,6 +252,7 @@ impl Session {
                 && run.writer.table.generated.is_empty()
         };
         let Some(mut run) = self.open_mut()?.inserts_mut().run.take_if(takes) else { return Ok(None) };
+        run.gather()?;
         self.make_room(&mut run).await.map(|()| Some(run))
     }
 

@@ -82,6 +82,14 @@ impl TableWriter {
         self.is_guarded() && self.referenced.is_none() && !self.needs_own_rows()
     }
 
+    /// The positions of all unique columns; `None` unless their values alone decide whether a row is written.
+    pub(crate) fn key_positions(&self) -> Option<Vec<usize>> {
+        let is_plain = keys_of(&self.table).all(|(_, key)| key.is_plain() && self.upsert.is_none());
+        let columns = keys_of(&self.table).flat_map(|(constraint, _)| &constraint.columns);
+        let positions = columns.filter_map(|id| self.table.schema.position_of(*id));
+        (is_plain && self.referenced.is_none()).then(|| positions.collect())
+    }
+
     /// Whether the next check must find the earlier rows on their data nodes.
     pub(crate) fn needs_own_rows(&self) -> bool {
         let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);
@@ -144,7 +152,7 @@ impl Session {
         Ok(())
     }
 
-    async fn admit(
+    pub(super) async fn admit(
         &mut self,
         writer: &mut TableWriter,
         batch: RecordBatch,

@@ -177,9 +177,9 @@ impl Connection<'_> {
             Request::Parse { name, sql, oids } => {
                 Box::pin(self.parse(name, &sql, oids, held)).await.map_err(|failure| located(failure, &sql))
             }
-            Request::Bind(bind) if self.insert_bound(&bind)? => Ok(()),
             Request::Bind(bind) => match self.batch_from(&bind) {
                 Some(batch) if Box::pin(self.execute_batch(&batch)).await? => Ok(()),
+                _ if self.insert_bound(&bind).await? => Ok(()),
                 _ => self.bind(bind, held),
             },
             Request::Describe(target) => self.describe(&target),

@@ -40,7 +40,7 @@ struct Ahead<'a> {
 impl Connection<'_> {
     /// Serves a Bind and its Execute at once, if they only add a row to those that the session holds. Returns false if
     /// nothing was done.
-    pub(super) fn insert_bound(&mut self, bind: &Bind) -> Result<bool, Failure> {
+    pub(super) async fn insert_bound(&mut self, bind: &Bind) -> Result<bool, Failure> {
         let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
         if !self.session.takes_bound_rows() || !ahead.encoding.is_utf8() {
             return Ok(false);
@@ -57,7 +57,16 @@ impl Connection<'_> {
         };
         let unnamed = self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref());
         let bound = Bound { oids, values: &bind.parameters, is_binary: &is_binary };
+        let bytes = self.wire.ahead().len() - ahead.rest.len();
         self.recorder.start();
+        if self.session.bound_rows_have_keys() {
+            let running = self.start(CancellationToken::new());
+            self.session.begin_statement(Some(&text.start));
+            let admitted = self.session.admit_bound(&bind.statement, unnamed, &bound, running.token());
+            if !Box::pin(running.watch(self.wire, admitted)).await.map_err(|error| running.explain(error))? {
+                return Ok(false);
+            }
+        }
         let is_done = self
             .session
             .insert_bound(&bind.statement, unnamed, &bound)
@@ -66,7 +75,6 @@ impl Connection<'_> {
             self.session.begin_statement(Some(&text.start));
             self.recorder.note_changed(1);
             finish_prepared(&mut self.recorder, &self.session, text, (&[], &[]), 1);
-            let bytes = self.wire.ahead().len() - ahead.rest.len();
             self.wire.consume(bytes);
             self.answer_execution(is_described, "INSERT 0 1");
         }
@@ -79,6 +87,9 @@ impl Connection<'_> {
             return None;
         }
         self.batch_max = self.batch_max.saturating_add(1);
+        // A client that awaits each answer sends no batches, and its parameters need not be read twice.
+        let mut next = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+        next.execution_of(first).filter(|_| matches!(next.next(), Some(Request::Bind(_))))?;
         let saved = self.find(&first.statement).ok()?;
         saved.prepared.as_ref().filter(|prepared| prepared.is_batchable())?;
         let mut batch = Batch { saved, parameters: Vec::new(), is_described: Vec::new(), bytes: 0 };

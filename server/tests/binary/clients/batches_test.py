@@ -44,4 +44,42 @@ assert pipeline(insert, [1, 2, 3, "x", 4]) == [1, 1, 1, b"22P02"]
 rows = [(k, n) for k in (-300, 7, 70_000) for n in (-2, -1, None, 255, -40_000, 2**40)]
 connection.cursor().executemany("INSERT INTO t VALUES (%s, %s)", rows)
 assert set(connection.execute("SELECT * FROM t")) == set(rows) and totals()[0] == len(rows)
+
+# Rows that wait for each answer: a key is refused in its place, be its holder stored, held or locked.
+other = psycopg.connect(connection.info.dsn)
+single = "INSERT INTO keyed VALUES (%s, %s, %s)"
+
+
+def refusal(row):
+    try:
+        connection.execute(single, row, prepare=True)
+    except psycopg.Error as error:
+        return error.sqlstate
+
+
+for hypertable in (None, "SELECT create_hypertable('keyed', 'k', 'name', 4, chunk_time_interval => 7)"):
+    connection.execute("CREATE TABLE keyed (k bigint NOT NULL, name text, n int, UNIQUE (name, k))")
+    if hypertable:
+        connection.execute(hypertable)
+    connection.execute("INSERT INTO keyed VALUES (5, 'stored', 0), (0, 'first', 0)")
+    other.execute("INSERT INTO keyed VALUES (9, 'locked', 0)")
+    rows = [(k, name, k) for k in range(20) for name in ("a", "b", None, None)]
+    connection.execute("BEGIN; SET LOCAL lock_timeout = 50")
+    for bad, sqlstate in [
+        ((5, "stored", 1), "23505"),
+        ((19, "b", 1), "23505"),
+        ((9, "locked", 1), "55P03"),
+        ((None, "c", 1), "23502"),
+        ((30, "c", "x"), "22P02"),
+    ]:
+        connection.execute("SAVEPOINT rows")
+        assert [refusal(row) for row in [*rows, bad]] == [None] * len(rows) + [sqlstate], bad
+        connection.execute("ROLLBACK TO rows")
+    assert not any(refusal(row) for row in [*rows, (30, "c", 1)])
+    connection.execute("COMMIT")
+    other.rollback()
+    stored = connection.execute("SELECT * FROM keyed WHERE name IS NULL OR name IN ('a', 'b')").fetchall()
+    assert sorted(stored, key=repr) == sorted(rows, key=repr)
+    assert connection.execute("SELECT count(*) FROM keyed").fetchone() == (len(rows) + 3,)
+    connection.execute("DROP TABLE keyed")
 print("ok")
