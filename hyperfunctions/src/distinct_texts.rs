@@ -1,11 +1,15 @@
 //! Computes a function of one column of texts once for each distinct text of a batch. Labels, tags and states repeat,
-//! and to find a text in a table is several times faster than to parse or to match it.
+//! and to find a text in a table is several times faster than to parse or to match it. Series take turns, so the
+//! next batch mostly has the same texts, and takes the same results.
 
+use std::cell::RefCell;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray, UInt32Array};
 use arrow::compute::take;
-use datafusion::common::{HashMap, HashSet, Result};
+use arrow::datatypes::DataType;
+use datafusion::common::{HashMap, HashSet, Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
 
 use crate::string_budget::{check_bytes, column_of};
@@ -16,23 +20,117 @@ const SAMPLES: usize = 256;
 /// Fewest rows for each distinct text with which the search pays.
 const REPEATS_MIN: usize = 2;
 
+/// Calls that a thread remembers: a query has a few, such as one for each label that it reads.
+const REMEMBERED_MAX: usize = 4;
+/// Size of the texts and results of a remembered call: 4,096 sets of labels of 200 bytes, and their values.
+const REMEMBERED_BYTES_MAX: usize = 1 << 20;
+
+/// A function whose result follows from its arguments.
+type Run = fn(&[ArrayRef]) -> Result<ArrayRef>;
+
+thread_local! {
+    /// The latest calls, the oldest first.
+    static REMEMBERED: RefCell<Vec<Call>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Call {
+    run: Run,
+    /// `None` in the place of the column.
+    constants: Vec<Option<(DataType, ScalarValue)>>,
+    distinct: Distinct,
+    /// One result for each distinct text.
+    results: ArrayRef,
+}
+
+struct Distinct {
+    texts: StringArray,
+    /// Positions in `texts`, by the hash of the text.
+    places: HashMap<u64, u32>,
+}
+
 /// The result of `run` for all rows; `None` unless exactly one argument is a column, and has texts that repeat.
-pub(crate) fn by_distinct_texts(
-    arguments: &[ColumnarValue],
-    run: impl FnOnce(&[ArrayRef]) -> Result<ArrayRef>,
-) -> Result<Option<ArrayRef>> {
+pub(crate) fn by_distinct_texts(arguments: &[ColumnarValue], run: Run) -> Result<Option<ArrayRef>> {
     let mut columns = arguments.iter().filter(|argument| matches!(argument, ColumnarValue::Array(_)));
     let (Some(ColumnarValue::Array(column)), None) = (columns.next(), columns.next()) else { return Ok(None) };
-    let repeating = column.as_string_opt::<i32>().filter(|texts| seem_to_repeat(texts));
-    let Some((distinct, places)) = repeating.and_then(distinct_of) else { return Ok(None) };
-    let distinct: ArrayRef = Arc::new(distinct);
-    let narrowed = |argument: &ColumnarValue| match argument {
-        ColumnarValue::Array(_) => Ok(Arc::clone(&distinct)),
-        ColumnarValue::Scalar(_) => column_of(argument, distinct.len()),
+    let Some(texts) = column.as_string_opt::<i32>().filter(|texts| seem_to_repeat(texts)) else { return Ok(None) };
+    let constant = |argument: &ColumnarValue| match argument {
+        ColumnarValue::Array(_) => None,
+        ColumnarValue::Scalar(value) => Some((value.data_type(), value.clone())),
     };
-    let results = run(&arguments.iter().map(narrowed).collect::<Result<Vec<_>>>()?)?;
-    check_bytes(spread_bytes(&results, &places)?, places.len())?;
-    Ok(Some(take(&results, &places, None)?))
+    let constants: Vec<_> = arguments.iter().map(constant).collect();
+    let earlier = REMEMBERED.with_borrow_mut(|calls| {
+        let at = calls.iter().position(|call| std::ptr::fn_addr_eq(call.run, run) && call.constants == constants)?;
+        Some(calls.remove(at))
+    });
+    let (call, places) = match earlier.and_then(|call| call.distinct.places_of(texts).map(|places| (call, places))) {
+        Some(found) => found,
+        None => {
+            let Some((distinct, places)) = Distinct::of(texts) else { return Ok(None) };
+            let narrowed = |argument: &ColumnarValue| match argument {
+                ColumnarValue::Array(_) => Ok(Arc::new(distinct.texts.clone()) as ArrayRef),
+                ColumnarValue::Scalar(_) => column_of(argument, distinct.texts.len()),
+            };
+            let results = run(&arguments.iter().map(narrowed).collect::<Result<Vec<_>>>()?)?;
+            (Call { run, constants, distinct, results }, places)
+        }
+    };
+    check_bytes(spread_bytes(&call.results, &places)?, places.len())?;
+    let results = take(&call.results, &places, None)?;
+    call.remember();
+    Ok(Some(results))
+}
+
+impl Call {
+    fn remember(self) {
+        let constants: usize = self.constants.iter().flatten().map(|(_, value)| value.size()).sum();
+        let bytes = constants + self.distinct.texts.get_buffer_memory_size() + self.results.get_buffer_memory_size();
+        if bytes <= REMEMBERED_BYTES_MAX {
+            REMEMBERED.with_borrow_mut(|calls| {
+                calls.drain(..(calls.len() + 1).saturating_sub(REMEMBERED_MAX));
+                calls.push(self);
+            });
+        }
+    }
+}
+
+impl Distinct {
+    /// The distinct texts in the order of their first rows, and each row's place among them; `None` if they are many.
+    fn of(texts: &StringArray) -> Option<(Self, UInt32Array)> {
+        let (mut known, mut distinct) = (HashMap::<u64, u32>::with_capacity(SAMPLES), Vec::new());
+        let places = each_place(texts, |text| {
+            let place = *known.entry(known.hasher().hash_one(text)).or_insert_with(|| {
+                distinct.push(text);
+                distinct.len() as u32 - 1
+            });
+            (distinct[place as usize] == text && distinct.len() * REPEATS_MIN <= texts.len()).then_some(place)
+        })?;
+        Some((Self { texts: distinct.into(), places: known }, places))
+    }
+
+    /// Each row's place among these texts; `None` if a row has another text.
+    fn places_of(&self, texts: &StringArray) -> Option<UInt32Array> {
+        each_place(texts, |text| {
+            let place = *self.places.get(&self.places.hasher().hash_one(text))?;
+            (self.texts.is_valid(place as usize).then(|| self.texts.value(place as usize)) == text).then_some(place)
+        })
+    }
+}
+
+/// Asks for the place of each run of equal texts, until one has none.
+fn each_place<'a>(
+    texts: &'a StringArray,
+    mut place_of: impl FnMut(Option<&'a str>) -> Option<u32>,
+) -> Option<UInt32Array> {
+    let (mut places, mut previous) = (Vec::with_capacity(texts.len()), None);
+    for text in texts {
+        let place = match previous {
+            Some((same, place)) if same == text => place,
+            _ => place_of(text)?,
+        };
+        places.push(place);
+        previous = Some((text, place));
+    }
+    Some(places.into())
 }
 
 fn seem_to_repeat(texts: &StringArray) -> bool {
@@ -49,28 +147,6 @@ fn seem_to_repeat(texts: &StringArray) -> bool {
         runs += usize::from(texts.value(row) == texts.value(row + 1));
     }
     repeats > 0 || runs > samples / 2
-}
-
-/// The distinct texts in the order of their first rows, and each row's place among them; `None` if they are many.
-fn distinct_of(texts: &StringArray) -> Option<(StringArray, UInt32Array)> {
-    let mut known: HashMap<Option<&str>, u32> = HashMap::with_capacity(SAMPLES);
-    let (mut distinct, mut places) = (Vec::new(), Vec::with_capacity(texts.len()));
-    let mut previous = None;
-    for text in texts {
-        let place = match previous {
-            Some((same, place)) if same == text => place,
-            _ => *known.entry(text).or_insert_with(|| {
-                distinct.push(text);
-                distinct.len() as u32 - 1
-            }),
-        };
-        if distinct.len() * REPEATS_MIN > texts.len() {
-            return None;
-        }
-        places.push(place);
-        previous = Some((text, place));
-    }
-    Some((distinct.into(), places.into()))
 }
 
 /// The bytes of the results once each row has its own copy.
@@ -94,17 +170,36 @@ fn spread_bytes(results: &ArrayRef, places: &UInt32Array) -> Result<usize> {
 mod tests {
     use super::*;
 
+    thread_local! {
+        static COMPUTED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    }
+
     /// The number of rows that the function sees, if it runs on distinct texts.
-    fn computed_rows(text_of: impl Fn(usize) -> Option<String>) -> Option<usize> {
+    fn computed_with(constant: i32, text_of: impl Fn(usize) -> Option<String>) -> Option<usize> {
         let texts: ArrayRef = Arc::new((0..8192).map(text_of).collect::<StringArray>());
-        let arguments = [ColumnarValue::Scalar(1.into()), ColumnarValue::Array(Arc::clone(&texts))];
-        let mut rows = 0;
+        let arguments = [ColumnarValue::Scalar(constant.into()), ColumnarValue::Array(Arc::clone(&texts))];
         let copied = by_distinct_texts(&arguments, |columns| {
-            rows = columns[0].len();
+            COMPUTED.set(columns[0].len());
             Ok(Arc::clone(&columns[1]))
         });
         assert_eq!(&copied.unwrap()?, &texts);
-        Some(rows)
+        Some(COMPUTED.take())
+    }
+
+    fn computed_rows(text_of: impl Fn(usize) -> Option<String>) -> Option<usize> {
+        REMEMBERED.take();
+        computed_with(1, text_of)
+    }
+
+    #[test]
+    fn a_batch_of_known_texts_is_not_computed_again() {
+        let turns = |first: usize, period: usize| move |row: usize| Some(((first + row) % period).to_string());
+        assert_eq!(computed_with(1, turns(0, 2000)), Some(2000));
+        assert_eq!(computed_with(1, turns(192, 2000)), Some(0));
+        assert_eq!(computed_with(2, turns(0, 2000)), Some(2000), "another constant");
+        assert_eq!(computed_with(1, turns(7, 100)), Some(0));
+        assert_eq!(computed_with(1, turns(0, 2001)), Some(2001), "a new text");
+        assert_eq!(computed_with(1, |row| (row % 2 == 0).then(|| "7".to_owned())), Some(2), "a NULL");
     }
 
     #[test]
