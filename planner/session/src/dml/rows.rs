@@ -38,6 +38,7 @@ use meridian_proto::sqlstate::{
     UNDEFINED_COLUMN,
 };
 use meridian_proto::types::RecordField;
+use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ColumnId, SqlType};
 
 use super::checks::Check;
@@ -165,7 +166,15 @@ impl RowMaker {
             Source::Null => !column.not_null,
             Source::Default(_) | Source::Stored(_) => false,
         };
-        self.checks.is_empty() && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
+        self.checks.is_empty()
+            && self.uuid_time().is_none()
+            && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
+    }
+
+    /// The position of the time column, if it is a uuid.
+    fn uuid_time(&self) -> Option<usize> {
+        let position = self.table.schema.position_of(self.table.hypertable()?.time_column)?;
+        (self.types[position] == SqlType::Uuid).then_some(position)
     }
 
     /// Leaves checks to the time after BEFORE triggers, if they fire for `event`. An UPDATE keeps NOT NULL.
@@ -212,6 +221,11 @@ impl RowMaker {
             return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
         }
         self.check_nulls(&arrays)?;
+        // Held rows are split by their times only after their statement was answered.
+        if let Some(position) = self.uuid_time() {
+            let mut uuids = arrays[position].as_fixed_size_binary().iter().flatten().filter_map(Uuid::of_bytes);
+            uuids.try_for_each(|uuid| uuid.checked_time(&self.table.schema.columns[position].name).map(drop))?;
+        }
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let whole = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;
         for check in &self.checks {
