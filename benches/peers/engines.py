@@ -239,7 +239,9 @@ def canonical_cell(value):
         value = value.astimezone(UTC) if value.tzinfo else value
         return value.strftime("%Y-%m-%d %H:%M:%S")
     if isinstance(value, (int, float)):
-        return f"{value:.6g}"
+        # Sums differ in their last bits by the order of their terms. Without the first rounding, a mean of 81.84125
+        # would become 81.8413 in one engine and 81.8412 in another.
+        return f"{float(f'{value:.11g}'):.6g}"
     text = str(value)
     is_number = text.replace(".", "", 1).isdigit()
     is_time = len(text) >= 19 and text[4] == "-" and text[13] == ":"
