@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Restarts three access nodes and three data nodes in turn under load, and prints the longest wait of any write.
 
-    target/python/bin/python benches/restarts.py target/release/meridian [--signal KILL]
+    target/python/bin/python benches/restarts.py target/release/meridian [--signal KILL] [--json FILE]
 
 A write lasts from its first attempt until it is acknowledged, with new connections and repetitions. The last line
 compares the rows with the acknowledged writes.
@@ -124,32 +124,36 @@ class Writer:
             connection.execute(INSERT, (self.number, self.acknowledged))
 
 
-def report(title: str, writers: list[Writer]) -> None:
+def report(title: str, writers: list[Writer]) -> float:
+    """Prints and returns the milliseconds of the longest write since the last report."""
+    longest_ms = max(writer.longest for writer in writers) * 1000
     errors = sum((writer.errors for writer in writers), Counter[str]())
-    print(f"{title:18} longest write {max(writer.longest for writer in writers) * 1000:5.0f} ms  {dict(errors) or ''}")
+    print(f"{title:18} longest write {longest_ms:5.0f} ms  {dict(errors) or ''}")
     for writer in writers:
         writer.longest, writer.errors = 0, Counter()
+    return longest_ms
 
 
-def restart_all(cluster: Cluster, writers: list[Writer], stop_signal: signal.Signals) -> None:
+def restart_all(cluster: Cluster, writers: list[Writer], stop_signal: signal.Signals) -> dict[str, float]:
     time.sleep(SETTLE_SECONDS)
     report("start", writers)
     time.sleep(SETTLE_SECONDS)
-    report("no restart", writers)
+    quiet_ms, restarts_ms = report("no restart", writers), []
     for name in cluster.ports:
         title = f"{name} (leader)" if name == cluster.leader() else name
         cluster.processes[name].send_signal(stop_signal)
         cluster.processes[name].wait()
         time.sleep(3)
-        report(f"stop {title}", writers)
+        restarts_ms.append(report(f"stop {title}", writers))
         cluster.start(name)
         time.sleep(1)
         wait_until(cluster.is_whole)
         time.sleep(SETTLE_SECONDS)
-        report(f"start {name}", writers)
+        restarts_ms.append(report(f"start {name}", writers))
+    return {"longest write, ms": max(restarts_ms), "longest write without a restart, ms": quiet_ms}
 
 
-def measure(cluster: Cluster, stop_signal: signal.Signals) -> None:
+def measure(cluster: Cluster, stop_signal: signal.Signals) -> dict[str, float]:
     for name in cluster.ports:
         cluster.start(name)
     cluster.run("init", "--replication-factor=2", f"--cluster={cluster.addresses[0]}")
@@ -162,7 +166,7 @@ def measure(cluster: Cluster, stop_signal: signal.Signals) -> None:
     for thread in threads:
         thread.start()
     try:
-        restart_all(cluster, writers, stop_signal)
+        waits = restart_all(cluster, writers, stop_signal)
     finally:
         stop.set()
         for thread in threads:
@@ -173,19 +177,23 @@ def measure(cluster: Cluster, stop_signal: signal.Signals) -> None:
     counts = [found.get((writer.number, at), 0) for writer in writers for at in range(writer.acknowledged)]
     lost, doubled = sum(count < DEVICES for count in counts), sum(count > DEVICES for count in counts)
     print(f"{len(counts)} writes acknowledged, {lost} lost, {doubled} doubled by a repetition")
+    return waits | {"acknowledged": len(counts), "lost": lost, "doubled": doubled}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
     parser.add_argument("--signal", choices=["TERM", "KILL"], default="TERM")
+    parser.add_argument("--json", type=Path, help="write the figures to this file, too")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(arguments.binary.resolve(), Path(folder))
         try:
-            measure(cluster, signal.Signals[f"SIG{arguments.signal}"])
+            figures = measure(cluster, signal.Signals[f"SIG{arguments.signal}"])
         finally:
             cluster.kill()
+    if arguments.json:
+        arguments.json.write_text(json.dumps(figures, indent=1))
 
 
 main()

@@ -32,14 +32,14 @@ COUNT = {"name": "count(*)", "sql": "SELECT count(*) FROM cpu"}
 
 
 @contextlib.contextmanager
-def alone(locks):
+def alone(locks, patience_s):
     """Holds the lock files: whoever else respects them does not compute meanwhile. Waits for a while until the machine is
     quiet, and says so when it is not."""
     with contextlib.ExitStack() as held:
         files = [held.enter_context(open(lock, "a")) for lock in locks]
         while not all_locked(files):
             time.sleep(LOCK_PAUSE_S)
-        deadline = time.monotonic() + QUIET_PATIENCE_S
+        deadline = time.monotonic() + patience_s
         while (busy := busy_share()) > BUSY_SHARE_MAX and time.monotonic() < deadline:
             pass
         if busy > BUSY_SHARE_MAX:
@@ -93,16 +93,16 @@ def measure(engine, queries):
     return statistics.median(times[len(queries):])
 
 
-def run_engine(kind, folder, csv, rows, shape, sets, locks):
+def run_engine(kind, folder, csv, rows, shape, sets, options):
     """Everything about one engine: figures by name, digests by query."""
-    engine = kind(folder, environment.RELEASE, shape)
+    engine = kind(folder, options.binaries, shape)
     try:
-        with alone(locks):
+        with alone(options.lock, options.patience):
             figures = load(engine, csv, rows)
-        times, digests = ask(engine, sets, locks)
+        times, digests = ask(engine, sets, options)
     finally:
         engine.close()
-    return {"version": kind.version(environment.RELEASE), "figures": figures | times, "digests": digests}
+    return {"version": kind.version(options.binaries), "figures": figures | times, "digests": digests}
 
 
 def load(engine, csv, rows):
@@ -114,9 +114,9 @@ def load(engine, csv, rows):
     return figures
 
 
-def ask(engine, sets, locks):
+def ask(engine, sets, options):
     times, digests = {}, {}
-    with alone(locks):
+    with alone(options.lock, options.patience):
         for query in sets:
             times[f"{query['name']}, ms"] = measure(engine, query["queries"])
     for query in sets:
@@ -127,7 +127,7 @@ def ask(engine, sets, locks):
 def run(options):
     """Results by engine's name."""
     from engines import ENGINES
-    bench = str(environment.RELEASE / "bench")
+    bench = str(options.binaries / "bench")
     shape = ["--hosts", str(options.hosts), "--hours", str(options.hours), "--decimals", str(options.decimals)]
     sets = query_sets(bench, shape, options.runs)
     rows = options.hosts * options.hours * 360
@@ -143,7 +143,7 @@ def run(options):
             # A process of its own: an engine within this one would keep its memory and threads while others are measured.
             child = os.fork()
             if child == 0:
-                result = run_engine(ENGINES[key], str(own), csv, rows, shape, sets, options.lock)
+                result = run_engine(ENGINES[key], str(own), csv, rows, shape, sets, options)
                 pathlib.Path(f"{folder}/{key}.json").write_text(json.dumps(result))
                 os._exit(0)
             if os.waitpid(child, 0)[1] != 0:
@@ -190,6 +190,8 @@ def arguments():
     parser.add_argument("--folder", help="where the databases are made (the system's temporary folder)")
     parser.add_argument("--json", help="write the figures and digests to this file, too")
     parser.add_argument("--lock", action="append", default=[], help="file to lock while something is measured")
+    parser.add_argument("--patience", type=int, default=QUIET_PATIENCE_S, help="seconds to wait for a quiet machine")
+    parser.add_argument("--binaries", type=pathlib.Path, default=environment.RELEASE, help="folder of meridian and bench")
     return parser
 
 

@@ -36,6 +36,8 @@ class Options:
     # Meridian's settings, each as `name=value`.
     settings: list[str]
     timeout_s: int
+    # Meridian's indexes, each as `table(column)`.
+    indexes: list[str] = dataclasses.field(default_factory=list)
 
 
 class Database(abc.ABC):
@@ -60,7 +62,7 @@ class Meridian(Database):
     def __init__(self, folder: pathlib.Path, options: Options) -> None:
         doors = [part for door in ("sql", "cluster", "admin", "grpc") for part in (f"--{door}-listen", "127.0.0.1:0")]
         command = [str(options.binary), "start", "--json", *doors, "--data-dir", str(folder / "node")]
-        self.log = folder / "log"
+        self.log, self.indexes = folder / "log", options.indexes
         with self.log.open("w") as log:
             self.node = subprocess.Popen([*command, *options.node_options], stdout=subprocess.PIPE, stderr=log)
         try:
@@ -78,12 +80,12 @@ class Meridian(Database):
         addresses = self.node.stdout.readline()
         if not addresses:
             raise RuntimeError(f"the node did not start: {self.log.read_text()}")
+        self.addresses: dict[str, str] = json.loads(addresses)
+        self.url = f"postgresql://meridian@{self.addresses['sql']}/meridian"
         deadline = time.monotonic() + START_PATIENCE_S
         while True:
             try:
-                return psycopg.connect(
-                    f"postgresql://meridian@{json.loads(addresses)['sql']}/meridian", autocommit=True
-                )
+                return psycopg.connect(self.url, autocommit=True)
             except psycopg.OperationalError:
                 if time.monotonic() > deadline or self.node.poll() is not None:
                     raise
@@ -93,6 +95,9 @@ class Meridian(Database):
         self.connection.execute("SET statement_timeout = 0")
         for statement in [*suite.tables().values(), *suite.statements("hypertables.sql")]:
             self.connection.execute(statement)
+        # An index that is created after the load would still be built during the queries.
+        for index in self.indexes:
+            self.connection.execute(f"CREATE INDEX ON {index}")
         for table in suite.tables():
             statement = f"COPY {table} FROM STDIN (FORMAT csv, HEADER)"
             with suite.csv(table).open("rb") as file, self.connection.cursor().copy(statement) as copy:

@@ -2,6 +2,7 @@
 """Puts the fleet queries or TPC-H to Meridian, DuckDB and ClickHouse, compares their answers, and prints their times.
 
     python3 benches/peers/joins.py fleet --scale 1 --queries as-of,jumps --peers duckdb
+    python3 benches/peers/joins.py fleet --queries find-trace --index 'readings(trace)'
     python3 benches/peers/joins.py tpch --scale 1
 
 Build first: cargo build --release --workspace --bins. The loaded data stays in --folder for the next run.
@@ -13,9 +14,11 @@ import contextlib
 import dataclasses
 import decimal
 import importlib.util
+import json
 import math
 import multiprocessing
 import pathlib
+import re
 import shlex
 import shutil
 import statistics
@@ -64,6 +67,9 @@ def main() -> None:
     print(table(outcomes, peers), *summary(outcomes, peers), sep="\n")
     problems = failures(outcomes) + differences(outcomes, peers)
     print(*problems or ["The answers agree." if peers else "No answer was compared."], sep="\n")
+    if arguments.json:
+        times = {name: {query: outcome.ms for query, outcome in own.items()} for name, own in outcomes.items()}
+        arguments.json.write_text(json.dumps(times, indent=1))
     sys.exit(1 if problems else 0)
 
 
@@ -83,6 +89,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of Meridian's session")
     add("--node-options", default="", help="further arguments of `meridian start`, as one text")
     add("--explain", action="store_true", help="print Meridian's EXPLAIN ANALYZE of each query")
+    add("--index", action="append", default=[], metavar="TABLE(COLUMN)", help="an index, in Meridian only")
+    add("--json", type=pathlib.Path, help="write the milliseconds to this file, by database and query")
     arguments = parser.parse_args()
     if arguments.scale <= 0 or arguments.runs < 1:
         parser.error("--scale and --runs must be above 0")
@@ -106,17 +114,19 @@ def chosen_suite(arguments: argparse.Namespace) -> Suite:
 
 
 def ask_all(name: str, suite: Suite, arguments: argparse.Namespace) -> dict[str, Outcome]:
-    options = Options(arguments.binary.resolve(), shlex.split(arguments.node_options), arguments.set, arguments.timeout)
-    folder = suite.folder / name
+    node_options, indexes = shlex.split(arguments.node_options), arguments.index if name == "meridian" else []
+    options = Options(arguments.binary.resolve(), node_options, arguments.set, arguments.timeout, indexes)
+    # Indexed tables have a folder of their own: the filters of a dropped index would stay in the files.
+    folder = suite.folder / "-".join([name, *re.findall(r"\w+", " ".join(indexes))])
     if not (folder / "loaded").exists() or (arguments.reload and name == "meridian"):
-        load(name, suite, options)
+        load(name, suite, folder, options)
     # The database is opened anew after a load, so that the first run measures what the later ones do.
     with contextlib.closing(DATABASES[name](folder, options)) as database:
         return {query: ask(database, suite.query(query, name), arguments) for query in suite.queries}
 
 
-def load(name: str, suite: Suite, options: Options) -> None:
-    folder, started = suite.folder / name, time.monotonic()
+def load(name: str, suite: Suite, folder: pathlib.Path, options: Options) -> None:
+    started = time.monotonic()
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     with contextlib.closing(DATABASES[name](folder, options)) as database:

@@ -1,137 +1,258 @@
-"""Writes what was measured into docs/performance.md, between its marks, and draws docs/performance.svg."""
+"""Writes the results of measure.py between the marks of docs/performance.md, and draws docs/performance.svg."""
 
+# The environment of the linter lacks matplotlib.
+# mypy: disable-error-code="import-not-found"
+
+import math
 import re
+import statistics
+import textwrap
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypedDict
 
-import compare
+OURS, DUCKDB, CLICKHOUSE, POSTGRES, CP = "Meridian", "DuckDB", "ClickHouse", "PostgreSQL", "cp"
+# The peers in the order of their columns. Readers with a colour blindness can tell these colours apart.
+COLOURS = {DUCKDB: "#e69f00", CLICKHOUSE: "#009e73", POSTGRES: "#0072b2", CP: "#777777"}
+BY_NAME, BY_ID = "one-device-by-name, ms", "one-device-by-id, ms"
+PAGE_WIDTH = 120
 
-# What is to be reached, by step, engine's figure and sense: at most (<=) or at least (>=).
-TARGETS = [
-    ("whole numbers", "bytes a row, compressed", "<=", 4.0),
-    ("two decimals", "bytes a row, compressed", "<=", 13.0),
-    ("whole numbers", "load, rows/s", ">=", 800_000),
-    ("whole numbers", "compress, rows/s", ">=", 1_000_000),
-    ("whole numbers", "single-groupby-1-1-1, ms", "<=", 0.5),
-    ("whole numbers", "single-groupby-5-8-1, ms", "<=", 1.0),
-    ("whole numbers", "cpu-max-all-8, ms", "<=", 3.0),
-    ("whole numbers", "double-groupby-1, ms", "<=", 4.0),
-    ("whole numbers", "double-groupby-all, ms", "<=", 10.0),
-    ("whole numbers", "high-cpu-all, ms", "<=", 10.0),
-    ("whole numbers", "lastpoint, ms", "<=", 1.5),
-    ("whole numbers", "groupby-orderby-limit, ms", "<=", 1.5),
-    ("whole numbers", "count(*), ms", "<=", 0.5),
-    ("many hosts", "double-groupby-1, ms", "<=", 100.0),
-    ("many hosts", "double-groupby-all, ms", "<=", 250.0),
-    ("many hosts", "high-cpu-all, ms", "<=", 290.0),
-    ("many hosts", "lastpoint, ms", "<=", 8.0),
-    ("many hosts", "cpu-max-all-8, ms", "<=", 4.0),
+# Values by name. A name that the page shows with its value ends in a comma and the unit.
+Figures = dict[str, float]
+# The figures of one step, by database.
+Result = dict[str, Figures]
+# Results by step.
+Results = dict[str, Result]
+
+
+class Step(TypedDict):
+    commit: str
+    result: Result
+
+
+class Kept(TypedDict):
+    """The content of performance.json."""
+
+    machine: str
+    # Versions by name.
+    peers: dict[str, str]
+    steps: dict[str, Step]
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """A row of the table of ratios."""
+
+    title: str
+    step: str
+    # The name of one figure. None stands for the geometric mean of the step's queries.
+    figure: str | None = None
+    # The unit of that figure, if its name does not end in it.
+    unit: str | None = None
+
+    def names(self, results: Results) -> list[str]:
+        if self.figure:
+            return [self.figure]
+        # The query by id is only a yardstick for the one by name.
+        return [name for name in results[self.step][OURS] if name.endswith(", ms") and name != BY_ID]
+
+    def peers(self, results: Results) -> list[str]:
+        return [peer for peer in COLOURS if peer in results.get(self.step, {})]
+
+    def ratios(self, results: Results, peer: str) -> dict[str, float]:
+        """By figure. Above 1 Meridian is better: it has a higher rate, or takes less time or space."""
+        ours, theirs = results[self.step][OURS], results[self.step][peer]
+        return {
+            name: ours[name] / theirs[name] if name.endswith("/s") else theirs[name] / ours[name]
+            for name in self.names(results)
+        }
+
+    def ratio(self, results: Results, peer: str) -> float:
+        return statistics.geometric_mean(self.ratios(results, peer).values())
+
+    def value(self, results: Results, database: str) -> str:
+        names = self.names(results)
+        mean = statistics.geometric_mean(results[self.step][database][name] for name in names)
+        return f"{number(mean)} {self.unit or names[0].rpartition(', ')[2]}"
+
+
+COMPARISONS = [
+    Comparison("TSBS queries, whole numbers", "tsbs"),
+    Comparison("TSBS queries, two decimals", "decimals"),
+    Comparison("everyday queries of a fleet", "fleet"),
+    Comparison("one value of an indexed column", "index", "find-trace, ms"),
+    Comparison("TPC-H", "tpch"),
+    Comparison("compressed row, whole numbers", "tsbs", "bytes a row, compressed", "bytes"),
+    Comparison("compressed row, two decimals", "decimals", "bytes a row, compressed", "bytes"),
+    Comparison("compressing", "tsbs", "compress, rows/s"),
+    Comparison("COPY on one connection", "ingest", "COPY, rows/s"),
+    Comparison("pipelines of keyed INSERTs", "inserts", "pipelines, rows/s"),
+    Comparison("single keyed INSERTs", "inserts", "single, rows/s"),
+    Comparison("pgbench -S", "keys", "pgbench select-only, transactions/s"),
+    Comparison("pgbench, built-in script", "keys", "pgbench tpcb-like, transactions/s"),
+    Comparison("backup", "backup", "backup, MB/s"),
+    Comparison("restore", "backup", "restore, MB/s"),
 ]
-PEER_STEPS = ["whole numbers", "two decimals", "many hosts"]
-PLOTTED = {"whole numbers": "100 hosts, 72 h", "many hosts": "4000 hosts, 12 h"}
-OURS = "Meridian"
+# These figures are shown only where Meridian is behind.
+MINOR_COMPARISONS = [
+    Comparison("loading, two decimals", "decimals", "load, rows/s"),
+    Comparison("compressing, two decimals", "decimals", "compress, rows/s"),
+]
+# Meridian beside itself: title, step, figure, and the figure that divides it, unless it is a ratio already.
+OWN_RATIOS = [
+    ("rate of the SDK's writer, over that of COPY", "ingest", "SDK, rows/s", "COPY, rows/s"),
+    ("time for one device by its name, over that by its id", "fleet", BY_NAME, BY_ID),
+    ("time for a text key among 1 M rows, over that among 10,000", "keys", "SELECT, large over small", None),
+    ("time for a batch of known points, over that for a new one", "keys", "known over new", None),
+]
 
 
-def write(docs, kept):
-    path = docs / "performance.md"
+def write(folder: Path, kept: Kept) -> None:
+    """Steps without a result are left out."""
+    results = {name: step["result"] for name, step in kept["steps"].items()}
+    blocks = {
+        "ratios": ratios(results),
+        "own ratios": own_ratios(results),
+        "behind": behind(results),
+        "restarts": restarts(results),
+        "machine": machine(kept),
+    }
+    path = folder / "performance.md"
     text = path.read_text()
-    steps = {name: step["result"] for name, step in kept["steps"].items()}
-    blocks = {"machine": machine(kept)}
-    if any(step in steps for step in PEER_STEPS):
-        blocks["targets"] = targets(steps)
-        draw(docs / "performance.svg", steps)
-    for name, result in steps.items():
-        blocks[name] = block(name, result)
-    for name, lines in blocks.items():
-        mark = re.compile(rf"(<!-- {re.escape(name)} -->\n).*?(<!-- end -->)", re.DOTALL)
-        text, count = mark.subn(lambda found: f"{found[1]}\n{lines}\n\n{found[2]}", text)
-        if count != 1:
-            raise SystemExit(f"{path} has {count} places for {name}")
+    for name, block in blocks.items():
+        before, start, rest = text.partition(f"<!-- {name} -->\n")
+        _, end, after = rest.partition("<!-- end -->")
+        if not end:
+            raise SystemExit(f"{path} has no marks for {name}")
+        text = f"{before}{start}\n{block}\n\n{end}{after}"
     path.write_text(text)
+    draw(folder / "performance.svg", results)
 
 
-def block(name, result):
-    if name in PEER_STEPS:
-        return compare.table(result)
-    return codecs(result) if name == "codecs" else figures(result)
+def number(value: float) -> str:
+    """Three significant digits, and two below 1."""
+    value = float(f"{value:.{3 if value >= 1 else 2}g}")
+    decimals = (2 if value >= 1 else 1) - math.floor(math.log10(value))
+    return f"{value:,.{max(decimals, 0)}f}"
 
 
-def machine(kept):
-    found = kept["machine"]
-    commits = sorted({step["commit"] for step in kept["steps"].values()})
-    return (f"{found['cpu']}, {found['cores']} cores, {found['memory']} of memory, Linux {found['kernel']}, "
-            f"{found['disk']} on a virtual disk. Release build (`opt-level` 3, no LTO) of {', '.join(commits)}.")
+def table(heads: list[str], alignments: str, rows: Iterable[list[str]]) -> str:
+    """`alignments` has an `l` or an `r` for each column."""
+    rule = "".join("|---:" if side == "r" else "|---" for side in alignments) + "|"
+    head, *lines = (re.sub(" +", " ", f"| {' | '.join(row)} |") for row in [heads, *rows])
+    return "\n".join([head, rule, *lines])
 
 
-def targets(steps):
-    """Ours beside the target and beside the best peer of the same run."""
-    lines = ["| data | figure | target | Meridian | reached | best peer, same run |", "|---|---|---:|---:|---|---:|"]
-    for step, figure, sense, target in TARGETS:
-        if step not in steps:
-            continue
-        engines = steps[step]
-        ours = engines[OURS]["figures"][figure]
-        peers = {name: result["figures"][figure] for name, result in engines.items() if name != OURS}
-        best = best_of(peers, sense)
-        reached = "yes" if (ours <= target if sense == "<=" else ours >= target) else "**no**"
-        lines.append(f"| {step} | {figure} | {compare.cell(target)} | {compare.cell(ours)} | {reached} | {best} |")
-    return "\n".join(lines)
+def ratios(results: Results) -> str:
+    def cell(row: Comparison, peer: str) -> str:
+        if peer not in row.peers(results):
+            return ""
+        ratio = row.ratio(results, peer)
+        return f"**{number(ratio)}**" if ratio < 1 else number(ratio)
+
+    shown = (row for row in COMPARISONS if row.step in results)
+    rows = ([row.title, row.value(results, OURS), *(cell(row, peer) for peer in COLOURS)] for row in shown)
+    return table(["figure", OURS, *(f"beside {peer}" for peer in COLOURS)], "lr" + "r" * len(COLOURS), rows)
 
 
-def best_of(peers, sense):
-    if not peers:
-        return ""
-    name = (min if sense == "<=" else max)(peers, key=peers.get)
-    return f"{compare.cell(peers[name])} ({name})"
+def own_ratios(results: Results) -> str:
+    rows = []
+    for title, step, figure, divisor in OWN_RATIOS:
+        if step in results:
+            ours = results[step][OURS]
+            rows.append([title, number(ours[figure] / (ours[divisor] if divisor else 1))])
+    return table(["Meridian beside itself", "ratio"], "lr", rows)
 
 
-def figures(result):
-    lines = ["| figure | value | unit |", "|---|---:|---|"]
-    lines += [f"| {figure['name']} | {compare.cell(figure['value'])} | {figure['unit']} |" for figure in result]
-    return "\n".join(lines)
+def behind(results: Results) -> str:
+    rows = []
+    for row in [*COMPARISONS, *MINOR_COMPARISONS]:
+        for peer in row.peers(results):
+            found = row.ratios(results, peer)
+            lost = sorted((ratio, name.removesuffix(", ms")) for name, ratio in found.items() if ratio < 1)
+            if not lost:
+                continue
+            if not row.figure:
+                detail = f"{len(lost)} of {len(found)} queries: "
+                detail += ", ".join(f"{name} {number(ratio)}" for ratio, name in lost)
+            elif row in MINOR_COMPARISONS:
+                detail = f"{row.value(results, peer)}, and Meridian {row.value(results, OURS)}"
+            else:
+                detail = row.value(results, peer)
+            rows.append([row.title, peer, detail])
+    return table(["figure", "better peer", "its own value, or the queries with their ratios"], "lll", rows)
 
 
-def codecs(result):
-    """One row a codec, one table a column of data."""
-    lines, tables = [], {}
-    for figure in result:
-        if ": " not in figure["name"]:
-            lines.append(f"{figure['name']}: {compare.cell(figure['value'])} {figure['unit']}.")
-            continue
-        column, rest = figure["name"].split(": ", 1)
-        codec, what = rest.rsplit(", ", 1)
-        tables.setdefault(column, {}).setdefault(codec, {})[what] = figure["value"]
-    lines = [" ".join(lines), "", "| column | codec | bytes a value | encode, GB/s | decode, GB/s |", "|---|---|---:|---:|---:|"]
-    for column, rows in tables.items():
-        for codec, values in rows.items():
-            cells = f"{values['size']:.4f} | {values['encode']:.2f} | {values['decode']:.2f}"
-            lines.append(f"| {column} | {codec} | {cells} |")
-    return "\n".join(lines)
+def restarts(results: Results) -> str:
+    rows = []
+    if "restarts" in results:
+        found = results["restarts"][OURS]
+        rows = [
+            ["longest write during the restarts", f"{found['longest write, ms']:,.0f} ms"],
+            ["longest write in seven seconds without one", f"{found['longest write without a restart, ms']:,.0f} ms"],
+            ["acknowledged writes", f"{found['acknowledged']:,}"],
+            ["of these, lost", f"{found['lost']:,}"],
+            ["of these, doubled by a repetition", f"{found['doubled']:,}"],
+        ]
+    return table(["figure", "value"], "lr", rows)
 
 
-def draw(path, steps):
-    """Milliseconds of every query, one panel a data set, logarithmic."""
+def machine(kept: Kept) -> str:
+    steps_by_commit: dict[str, list[str]] = {}
+    for name, step in kept["steps"].items():
+        steps_by_commit.setdefault(step["commit"], []).append(name)
+    if not steps_by_commit:
+        return "Nothing is measured yet."
+    commits = " and ".join(
+        f"{commit} ({', '.join(steps)})" if len(steps_by_commit) > 1 else commit
+        for commit, steps in steps_by_commit.items()
+    )
+    peers = ", ".join(f"{name} {version}" for name, version in kept["peers"].items())
+    return textwrap.fill(f"{kept['machine']}. Release build of commit {commits}. Peers: {peers}.", PAGE_WIDTH)
+
+
+def draw(path: Path, results: Results) -> None:
+    """One bar for each ratio. Bars begin at 1, so those that point to the left show where Meridian is behind."""
     import matplotlib
-    matplotlib.use("svg")
-    matplotlib.rcParams["svg.hashsalt"] = "meridian"
-    from matplotlib import pyplot
-    shown = [step for step in PLOTTED if step in steps]
-    figure, panels = pyplot.subplots(1, len(shown), figsize=(6.5 * len(shown), 6), squeeze=False)
-    for panel, step in zip(panels[0], shown):
-        draw_panel(panel, PLOTTED[step], steps[step])
-    figure.tight_layout()
+    from matplotlib.figure import Figure
+
+    rows = [row for row in COMPARISONS if row.peers(results)]
+    if not rows:
+        return
+    # The salt keeps the ids in the file the same from run to run.
+    matplotlib.rcParams.update({"svg.hashsalt": "meridian", "font.size": 9})
+    figure = Figure(figsize=(8.5, 4.6), layout="constrained")
+    axes = figure.subplots()
+    draw_bars(axes, rows, results)
+    found = [1, *(row.ratio(results, peer) for row in rows for peer in row.peers(results))]
+    ticks = [digit * 10.0**power for power in range(-4, 5) for digit in (1, 3)]
+    axes.set_xscale("log")
+    axes.set_xticks(ticks, [f"{tick:g}" for tick in ticks])
+    # The margins leave room for the numbers at the ends of the bars.
+    axes.set_xlim(min(found) / 1.6, max(found) * 1.6)
+    axes.set_xlabel("ratio to the peer: below 1 Meridian is behind, above 1 it is ahead")
+    axes.axvline(1, color="black", linewidth=0.8)
+    axes.grid(axis="x", color="#dddddd")
+    axes.set_axisbelow(True)
+    axes.tick_params(which="both", length=0)
+    axes.spines[:].set_visible(False)
+    handles, labels = axes.get_legend_handles_labels()
+    by_label = dict(zip(labels, handles, strict=True))
+    figure.legend(by_label.values(), by_label.keys(), loc="outside upper right", ncols=len(by_label), frameon=False)
     figure.savefig(path, metadata={"Date": None})
-    pyplot.close(figure)
 
 
-def draw_panel(panel, title, engines):
-    queries = [name.removesuffix(", ms") for name in engines[OURS]["figures"] if name.endswith(", ms")]
-    height = 0.8 / len(engines)
-    for number, (engine, result) in enumerate(engines.items()):
-        places = [row + (number - (len(engines) - 1) / 2) * height for row in range(len(queries))]
-        panel.barh(places, [result["figures"][f"{query}, ms"] for query in queries], height, label=engine)
-    panel.set_yticks(range(len(queries)), queries)
-    panel.invert_yaxis()
-    panel.set_xscale("log")
-    panel.set_xlabel("ms, median")
-    panel.set_title(title)
-    panel.grid(axis="x", which="major", alpha=0.4)
-    panel.legend()
+def draw_bars(axes: Any, rows: list[Comparison], results: Results) -> None:
+    """A bar has the height 1, and the bars of one row touch."""
+    top, middles = 0.0, []
+    for row in rows:
+        peers = row.peers(results)
+        for place, peer in enumerate(peers):
+            ratio = row.ratio(results, peer)
+            bar = axes.barh(top + place, ratio - 1, height=1, left=1, color=COLOURS[peer], label=f"beside {peer}")
+            axes.bar_label(bar, [number(ratio)], padding=3, fontsize=8)
+        middles.append(top + (len(peers) - 1) / 2)
+        top += len(peers) + 0.5
+    axes.set_yticks(middles, [row.title for row in rows])
+    axes.set_ylim(top - 0.5, -1)
