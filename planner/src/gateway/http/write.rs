@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{
 
 use super::layout::{Layout, add_columns, create_table, shortened};
 use super::merge::{United, select, unite};
-use super::points::{Group, Points, Protocol, Skipped};
+use super::points::{Group, Points, Protocol, Skipped, TIME};
 use crate::gateway::call::Call;
 use crate::gateway::call::statements::{Output, Script};
 
@@ -138,6 +138,11 @@ async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group
         }
         let sql = match loaded {
             Err(error) if error.sqlstate == UNDEFINED_TABLE => create_table(protocol, name, group, &call.catalog())?,
+            // No attempt would add that column, and a sender repeats a request that fails as a whole for ever.
+            Err(error) if error.sqlstate == UNDEFINED_COLUMN && lacks_time(call, name) => {
+                let message = format!("column \"{TIME}\" of relation \"{}\" does not exist", name.name);
+                return Err(SqlError::new(UNDEFINED_COLUMN, message));
+            }
             Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(name, &fitted)?,
             result => return result.map(drop),
         };
@@ -190,6 +195,10 @@ fn keys_of_groups(prepared: &Prepared) -> Option<RecordBatch> {
 
 fn table_now(call: &Call, name: &Name) -> Option<Arc<Table>> {
     call.catalog().table_by_name(name.schema.as_deref()?, &name.name).cloned()
+}
+
+fn lacks_time(call: &Call, name: &Name) -> bool {
+    table_now(call, name).is_some_and(|table| table.schema.position(TIME).is_none())
 }
 
 fn changed(table: &Name) -> SqlError {

@@ -150,6 +150,12 @@ class Points(unittest.TestCase):
             self.assertEqual(list(senders.map(send, range(16))), [WRITTEN] * 16)
         self.assertEqual(rows("SELECT count(*) FROM shared"), [(41,)])
 
+    def test_a_table_without_the_time_column_costs_only_its_lines(self):
+        client.execute("CREATE TABLE timeless (ts timestamptz NOT NULL) WITH (tsdb.hypertable)")
+        self.assert_skipped(write("timed f=1 1", "timeless f=1 2", "timed f=3 3"), 1, 2, "42703")
+        self.assertEqual(rows("SELECT sum(f) FROM timed"), [(4,)])
+        self.assertEqual(client.query("SELECT * FROM timeless").to_arrow().column_names, ["ts"])
+
     def test_a_role_without_update_repeats_points_and_changes_none(self):
         self.assertEqual(write("limited v=1 0"), WRITTEN)
         client.execute("GRANT INSERT ON limited TO app")
