@@ -60,6 +60,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     ];
     compare(&source, &target, &queries).await;
     assert_eq!(target.fail("INSERT INTO readings VALUES ('2024-04-01', 1)").await.0, "23505");
+    assert_eq!(target.fail("SELECT * FROM unfilled").await.0, "55000");
     assert_eq!(target.fail("INSERT INTO readings VALUES ('2024-04-01', 9)").await.0, "23503");
     assert_eq!(target.fail("SELECT ''::code").await.0, "23514");
     assert_eq!(target.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "readings");

@@ -41,8 +41,9 @@ SELECT statement, false FROM (
                   rtrim(view_definition, ';'))
     FROM aggregates
     UNION ALL
-    SELECT 9, rel, format('CREATE %s %s%s AS%s', CASE r.relkind WHEN 'v' THEN 'VIEW' ELSE 'MATERIALIZED VIEW' END, rel,
-                          ' WITH (' || array_to_string(reloptions, ', ') || ')', rtrim(pg_get_viewdef(rel), ';'))
+    SELECT 9, rel, format('CREATE %s %s%s AS%s%s', CASE r.relkind WHEN 'v' THEN 'VIEW' ELSE 'MATERIALIZED VIEW' END, rel,
+                          ' WITH (' || array_to_string(reloptions, ', ') || ')', rtrim(pg_get_viewdef(rel), ';'),
+                          CASE WHEN NOT pg_class.relispopulated THEN ' WITH NO DATA' END)
     FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind IN ('v', 'm') AND rel NOT IN (SELECT rel FROM aggregates)
     UNION ALL
     SELECT 10, t.oid, pg_get_triggerdef(t.oid)

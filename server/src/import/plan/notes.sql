@@ -7,7 +7,8 @@ FROM domains d JOIN pg_constraint ON contypid = d.oid WHERE NOT convalidated
 UNION ALL
 SELECT format('the partitions of %s become one table', rel) FROM tables WHERE relkind = 'p'
 UNION ALL
-SELECT format('%s no longer inherits from %s', rel, inhparent::regclass) FROM tables JOIN pg_inherits ON inhrelid = rel
+SELECT format('%s no longer inherits from %s, so queries and views of %2$s miss its rows', rel, inhparent::regclass)
+FROM tables JOIN pg_inherits ON inhrelid = rel
 UNION ALL
 SELECT format('row security of %s is not copied', rel) FROM tables WHERE relrowsecurity
 UNION ALL
@@ -27,7 +28,8 @@ UNION ALL
 SELECT format('%s stores summaries of the toolkit, so it is computed anew; its rows are kept in a table as texts', rel)
 FROM aggregates WHERE has_summaries
 UNION ALL
-SELECT format('materialized view %s is computed anew', rel) FROM relations WHERE relkind = 'm'
+SELECT format('materialized view %s is computed anew: rows that its query no longer gives are not copied', rel)
+FROM relations WHERE relkind = 'm'
 UNION ALL
 SELECT 'large objects are not copied' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
 UNION ALL

@@ -44,6 +44,7 @@ CREATE VIEW counts AS
 SELECT d."the name", count(*) AS readings FROM readings r JOIN "Plant's"."Devices" d ON d.id = r.device
 WHERE d."the name"::text IN ('roof', 'cellar') AND r.remark LIKE '%' GROUP BY 1;
 CREATE OR REPLACE VIEW busiest AS SELECT max(readings) AS readings FROM counts;
+CREATE MATERIALIZED VIEW unfilled AS SELECT 1 AS one WITH NO DATA;
 
 CREATE TABLE scratch (id serial);
 CREATE TABLE bookings (room int, EXCLUDE (room WITH =));
