@@ -74,10 +74,9 @@ programs! {
     the_tools_of_postgresql_18_describe_and_dump: "postgresql_18_test.py",
 }
 
-/// Its 130,000 INSERTs in `data.sql.gz` take too long so far.
 #[tokio::test]
 #[ignore = "slow; .ci/clients runs it"]
-async fn zabbix_gets_its_schema_its_images_and_its_hypertables() {
+async fn zabbix_gets_its_schema_its_data_and_its_hypertables() {
     let (node, postgres) = (Node::start(), Postgres::start());
     postgres.connect().await.run("CREATE DATABASE app").await;
     node.connect().await.run("CREATE DATABASE app").await;
@@ -88,8 +87,8 @@ async fn zabbix_gets_its_schema_its_images_and_its_hypertables() {
         shell.args(["-o", "pipefail", "-c", &line, &folder]);
         transcript(shell, port)
     };
-    load("schema.sql.gz images.sql.gz", postgres.port());
-    load("schema.sql.gz images.sql.gz timescaledb.sql.gz", node.sql_port());
+    load("schema.sql.gz images.sql.gz data.sql.gz", postgres.port());
+    load("schema.sql.gz images.sql.gz data.sql.gz timescaledb.sql.gz", node.sql_port());
     let (ours, theirs) = (Sql::connect_to(node.sql_port(), "app").await, Sql::connect_to(postgres.port(), "app").await);
     assert_eq!(ours.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "7");
     for query in [
@@ -97,6 +96,16 @@ async fn zabbix_gets_its_schema_its_images_and_its_hypertables() {
         "SELECT count(*), count(column_default) FROM information_schema.columns WHERE table_schema = 'public'",
     ] {
         assert_eq!(ours.one(query).await, theirs.one(query).await, "{query}");
+    }
+    // The script for TimescaleDB changes `config`.
+    for table in
+        theirs.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public' AND tablename <> 'config'").await
+    {
+        let query = format!("SELECT * FROM {table}");
+        let (mut found, mut expected) = tokio::join!(ours.rows(&query), theirs.rows(&query));
+        found.sort();
+        expected.sort();
+        assert!(found == expected, "{table}");
     }
     node.assert_no_panic();
 }
