@@ -16,10 +16,11 @@ use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::{MeridianTable, TableReader};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
-use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Hypertable, Table, TableKind};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Hypertable, Table, TableKind};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::role::{Access, AccessChange, ObjectName};
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::workspace::workspace_of;
@@ -44,6 +45,8 @@ pub struct Overlay {
     /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
     pub comments: Vec<Comment>,
+    /// Changes of owners and privileges, with the OIDs of their objects.
+    pub access: Vec<(u32, AccessChange)>,
     /// Progress of the continuous aggregates that the transaction has refreshed, by OID.
     pub refreshed: BTreeMap<u32, Progress>,
     /// The catalog at the snapshot that the transaction keeps.
@@ -89,10 +92,34 @@ pub struct DroppedChunk {
 }
 
 impl Overlay {
-    /// The view without the dropped chunks that still have their rows.
-    pub fn hide_chunks(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+    /// The view with the transaction's grants, and without the dropped chunks that still have their rows.
+    pub fn apply_to(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+        let view = if self.access.is_empty() { view } else { with_access(&view, &self.access) };
         let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
+    }
+
+    /// Notes a GRANT, a REVOKE or a new owner. A name without an object is refused at the commit.
+    pub fn note_access(&mut self, view: &CatalogView, name: &ObjectName, change: AccessChange) {
+        let is_schema = |object: &Object| object.kind == ObjectKind::Schema;
+        let oids: Vec<u32> = match name {
+            ObjectName::Database(id) => vec![id.0],
+            ObjectName::Schema(name) if name == PUBLIC => vec![view.current_database().public_schema()],
+            ObjectName::Schema(name) => {
+                self.objects_of(view).filter(|of| is_schema(of) && of.name == *name).map(|of| of.oid).collect()
+            }
+            ObjectName::Relation { namespace, name } => match self.find(view, namespace, name) {
+                Some(table) => vec![table.id.0],
+                None => {
+                    let mut objects = self.objects_of(view).filter(|of| !is_schema(of));
+                    let object = objects.find(|of| of.namespace == *namespace && of.name == *name);
+                    // The hypertable of a continuous aggregate has the owner and the privileges of its view.
+                    let store = object.and_then(|of| of.continuous()).map(|of| of.materialization.0);
+                    object.map(|of| of.oid).into_iter().chain(store).collect()
+                }
+            },
+        };
+        self.access.extend(oids.into_iter().map(|oid| (oid, change)));
     }
 
     /// Takes a new chunk interval, which needs no lock, into the tables that the transaction has only given dimensions.
@@ -120,6 +147,7 @@ impl Overlay {
             && self.altered.is_empty()
             && self.objects.is_empty()
             && self.dropped_objects.is_empty()
+            && self.access.is_empty()
             && self.dropped_chunks.is_empty()
             && self.jobs.is_empty()
             && self.results.is_empty()
@@ -151,6 +179,16 @@ impl Overlay {
     fn shows(&self, namespace: &str) -> bool {
         workspace_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
     }
+}
+
+fn with_access(view: &CatalogView, changes: &[(u32, AccessChange)]) -> Arc<CatalogView> {
+    let mut changed = BTreeMap::new();
+    for (oid, change) in changes {
+        changed.entry(*oid).or_insert_with(|| Access::clone(&view.access(*oid))).change(*change);
+    }
+    let changed = changed.into_values().map(CatalogObject::Access).collect();
+    let delta = CatalogDelta { from: view.version(), to: view.version(), changed, removed: Vec::new() };
+    Arc::new(view.apply(&delta).expect("the delta starts at the view's version"))
 }
 
 fn without_chunks(view: &CatalogView, chunks: impl Iterator<Item = ChunkId>) -> Arc<CatalogView> {

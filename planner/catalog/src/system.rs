@@ -83,6 +83,10 @@ pub(crate) fn system_table(
         let read = move || statistics::read(definition, catalog.clone());
         return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
     }
+    if definition.name == sequence_state::VIEW {
+        let read = move || sequence_state::read_all(definition, catalog.clone());
+        return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
+    }
     if counters::VIEWS.contains(&definition.name) {
         let read = move || counters::read(definition, catalog.clone());
         return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
@@ -107,6 +111,9 @@ fn compute(definition: &Definition, catalog: &StatementCatalog) -> Result<Record
     let mut rows = rows.unwrap_or_default();
     rows.extend(code::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
+    if definition.schema == INFORMATION_SCHEMA {
+        information_schema::keep_visible(catalog, &mut rows);
+    }
     batch(definition, &rows)
 }
 

@@ -104,7 +104,7 @@ impl Session {
         self.with_code(StatementCatalog {
             surveyor: Arc::new(surveyor),
             actor: self.actor(&view),
-            view: overlay.hide_chunks(view),
+            view: overlay.apply_to(view),
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,

@@ -192,3 +192,39 @@ async fn cached_rows_follow_ddl_roles_and_settings() {
     one.run("ANALYZE t").await;
     assert_eq!(one.one(estimate).await, "2");
 }
+
+#[tokio::test]
+async fn grants_hold_within_their_transaction_as_in_postgresql() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    let (ours, theirs) = (node.connect().await, postgres.connect().await);
+    let seen = "SELECT has_table_privilege('bob', 's.t', 'select'), has_schema_privilege('bob', 's', 'usage')";
+    let listed = "SELECT (SELECT count(*) FROM information_schema.schemata WHERE schema_name IN ('s', 'public')), \
+                  (SELECT count(*) FROM information_schema.key_column_usage WHERE table_name = 't')";
+    for statement in [
+        "CREATE ROLE bob",
+        "CREATE SCHEMA s; CREATE TABLE s.t (k int PRIMARY KEY); CREATE SEQUENCE used; CREATE SEQUENCE unused",
+        "SELECT nextval('used')",
+        "SELECT sequencename, last_value >= 1 FROM pg_sequences ORDER BY 1",
+        "BEGIN; SET LOCAL ROLE bob",
+        "SELECT count(*), count(last_value) FROM pg_sequences",
+        listed,
+        "RESET ROLE; GRANT USAGE, CREATE ON SCHEMA s TO bob; GRANT SELECT ON s.t TO bob",
+        seen,
+        "SET LOCAL ROLE bob; CREATE TABLE s.own (k int)",
+        "SELECT has_table_privilege('s.own', 'select'), count(*) FROM s.t",
+        listed,
+        "COMMIT",
+        "BEGIN; SAVEPOINT granted; REVOKE SELECT ON s.t FROM bob",
+        seen,
+        "SET LOCAL ROLE bob",
+        "SELECT count(*) FROM s.t",
+        "ROLLBACK TO granted",
+        seen,
+        "COMMIT",
+        seen,
+    ] {
+        let (found, expected) = tokio::join!(ours.try_rows(statement), theirs.try_rows(statement));
+        let [found, expected] = [found, expected].map(|rows| rows.map_err(|error| error.code().cloned()));
+        assert_eq!(found, expected, "{statement}");
+    }
+}

@@ -1,24 +1,26 @@
 //! Rows of the SQL standard's `information_schema`, with PostgreSQL's columns and words
 //! (<https://www.postgresql.org/docs/15/information-schema.html>).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use meridian_planner_binder::types::DomainType;
+use meridian_proto::FIRST_OID;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
 use meridian_proto::object::Object;
-use meridian_proto::role::ObjectClass;
+use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::workspace::workspace_of;
 
 use super::domains;
 use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{type_name, type_row};
-use super::values::{Named, yes_or_no};
+use super::values::{Named, Value, yes_or_no};
 use super::views::view_query;
-use super::{constraints, roles, sequences};
-use crate::statement_catalog::StatementCatalog;
+use super::{cached, constraints, roles, sequences};
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Maximum size of a text in bytes, as PostgreSQL reports it.
 const TEXT_BYTES: i32 = 1 << 30;
@@ -40,7 +42,10 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
     let relations = || of_statement(catalog).into_iter().filter(RelationRow::has_rows);
     Some(match view {
         "information_schema_catalog_name" => vec![vec![("catalog_name", database.into())]],
-        "schemata" => schemas(catalog).iter().map(|(oid, name)| schema(catalog, *oid, name)).collect(),
+        "schemata" => {
+            let usable = schemas(catalog).into_iter().filter(|(oid, name)| may_use(catalog, *oid, name));
+            usable.map(|(oid, name)| schema(catalog, oid, &name)).collect()
+        }
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
         "columns" => {
@@ -98,6 +103,28 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         ]],
         _ => return constraints::information(catalog, view).or_else(|| roles::information(catalog, view)),
     })
+}
+
+/// Removes the rows about relations on which the role has no privilege.
+pub(super) fn keep_visible(catalog: &StatementCatalog, rows: &mut Vec<Named>) {
+    if catalog.actor.is_superuser {
+        return;
+    }
+    let relations = cached::relations(catalog);
+    let hidden = relations.iter().filter(|relation| relation.has_rows() && !roles::may_see(catalog, relation));
+    let hidden: HashSet<_> = hidden.map(|relation| [relation.schema.as_str(), relation.name.as_str()]).collect();
+    rows.retain(|row| {
+        let text = |column: &str| match row.iter().find(|(name, _)| *name == column) {
+            Some((_, Value::Text(text))) => text.as_str(),
+            _ => "",
+        };
+        !hidden.contains(&[text("table_schema"), text("table_name")])
+    });
+}
+
+fn may_use(catalog: &StatementCatalog, oid: u32, name: &str) -> bool {
+    let is_open = name != PUBLIC && oid < FIRST_OID;
+    is_open || [Privileges::USAGE, Privileges::CREATE].iter().any(|wanted| catalog.check_schema(name, *wanted).is_ok())
 }
 
 fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {

@@ -274,7 +274,7 @@ impl RelationRow {
         Self {
             owner,
             owner_name: role_name(&catalog.view, owner).unwrap_or_default(),
-            access: access_list(&catalog.view, self.oid, class).filter(|_| !is_new),
+            access: access_list(&catalog.view, self.oid, class),
             ..self
         }
     }

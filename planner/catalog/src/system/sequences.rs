@@ -29,12 +29,7 @@ fn type_of(sequence: &Sequence) -> (u32, &'static str, i32) {
 }
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
-    let make: fn(&StatementCatalog, &Object, &Sequence) -> Named = match relation {
-        "pg_sequence" => sequence_row,
-        "pg_sequences" => sequences_row,
-        _ => return None,
-    };
-    Some(each(catalog, |object, sequence| make(catalog, object, sequence)))
+    (relation == "pg_sequence").then(|| each(catalog, sequence_row))
 }
 
 fn each(catalog: &StatementCatalog, row: impl Fn(&Object, &Sequence) -> Named) -> Vec<Named> {
@@ -45,7 +40,7 @@ fn each(catalog: &StatementCatalog, row: impl Fn(&Object, &Sequence) -> Named) -
     catalog.objects().iter().filter_map(of_object).collect()
 }
 
-fn sequence_row(_catalog: &StatementCatalog, object: &Object, sequence: &Sequence) -> Named {
+fn sequence_row(object: &Object, sequence: &Sequence) -> Named {
     vec![
         ("seqrelid", object.oid.into()),
         ("seqtypid", type_of(sequence).0.into()),
@@ -58,8 +53,8 @@ fn sequence_row(_catalog: &StatementCatalog, object: &Object, sequence: &Sequenc
     ]
 }
 
-/// The last value is known to the gateways that give values out, not here.
-fn sequences_row(catalog: &StatementCatalog, object: &Object, sequence: &Sequence) -> Named {
+/// A row of `pg_sequences` without its last value.
+pub(super) fn sequences_row(catalog: &StatementCatalog, object: &Object, sequence: &Sequence) -> Named {
     vec![
         ("schemaname", object.namespace.as_str().into()),
         ("sequencename", object.name.as_str().into()),
