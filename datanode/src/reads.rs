@@ -3,13 +3,15 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use datafusion::physical_plan::ExecutionPlan;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::ScanPart;
 use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
-use meridian_fragment::{Account, leaves_of};
+use meridian_fragment::{Account, Measured, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;
 use meridian_proto::{Refusal, Slot, TableId, TransactionId, Ts, wire};
 use tokio::time::Instant;
@@ -22,6 +24,7 @@ use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, ScanCall};
 use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, begin_reads, run_scan};
 use crate::service::{Heard, Inner, resolve_at};
+use crate::statement_error::refusal_of;
 
 /// Attempts to list a chunk's undecided stages before a read fails. A further attempt finds stages that were settled in
 /// the meantime.
@@ -30,7 +33,10 @@ const BEGIN_TRIES_MAX: u32 = 4;
 const OUTCOMES_MAX: usize = 16;
 
 impl Inner {
-    pub(crate) async fn scan(self: &Arc<Self>, call: ScanCall) -> Result<Results, Refusal> {
+    pub(crate) async fn scan(self: &Arc<Self>, mut call: ScanCall) -> Result<Results, Refusal> {
+        if call.is_measured {
+            call.plan = timed(&call.plan, &is_one_step).map_err(|error| refusal_of(&error))?;
+        }
         let (started, _reading) = (Instant::now(), self.roles.readers.enter());
         let locals = self.scanned_chunks(&call).await?;
         self.roles.check_snapshot(call.snapshot).await?;
@@ -180,11 +186,13 @@ impl Results {
             let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
             match ran {
                 Ran::Done(finished) => {
-                    let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    let elapsed_us = micros(self.started.elapsed());
                     self.service.usage.note_scan(self.call.shard, &self.table, finished.statistics.rows_scanned);
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
-                    return Ok(Some(ScanPart::Statistics(wire_statistics(&finished.statistics, elapsed_us))));
+                    let operators = if self.call.is_measured { operators_of(&self.call.plan) } else { Vec::new() };
+                    let statistics = wire_statistics(&finished.statistics, elapsed_us, operators);
+                    return Ok(Some(ScanPart::Statistics(statistics)));
                 }
                 Ran::Undecided(begun) => self.run_settled(begun).await?,
             }
@@ -237,7 +245,22 @@ fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: Transact
     });
 }
 
-fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanStatistics {
+/// The measurements of a plan's operators, each before its inputs.
+fn operators_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<wire::OperatorStatistics> {
+    let Measured { loops, rows, first, total } = measured(plan).unwrap_or_default();
+    let own = wire::OperatorStatistics { runs: loops, rows, first_us: micros(first), total_us: micros(total) };
+    std::iter::once(own).chain(plan.children().into_iter().flat_map(operators_of)).collect()
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+fn wire_statistics(
+    statistics: &ScanStatistics,
+    elapsed_us: u64,
+    operators: Vec<wire::OperatorStatistics>,
+) -> wire::ScanStatistics {
     wire::ScanStatistics {
         rows_scanned: statistics.rows_scanned,
         rows_returned: statistics.rows_returned,
@@ -249,5 +272,6 @@ fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanSt
         row_groups_filtered: statistics.row_groups_filtered,
         bytes_read: statistics.bytes_read,
         elapsed_us,
+        operators,
     }
 }

@@ -111,6 +111,7 @@ pub struct ScanCall {
     /// The plan: allowed operators over chunk scans.
     pub plan: Arc<dyn ExecutionPlan>,
     pub query: u64,
+    pub is_measured: bool,
     /// Set if the rows are to be changed instead of returned.
     pub change: Option<wire::RowChange>,
 }
@@ -323,6 +324,7 @@ impl ScanCall {
             chunks,
             plan,
             query: wire.query,
+            is_measured: wire.is_measured,
             change: wire.change,
         })
     }

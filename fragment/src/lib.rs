@@ -11,6 +11,7 @@
 
 mod walk;
 mod operator;
+mod timed;
 mod want;
 mod bound;
 mod leaf;
@@ -69,12 +70,13 @@ pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, leaves_of, tas
 pub use memory_pool::OperatorPool;
 pub use metadata::MetadataAggregateExec;
 pub use once::plan_of;
-pub use paced::{finishes_slots, paced};
+pub use paced::{finishes_slots, is_one_step, paced};
 pub use series_join::{Edge, Narrow, Partners, SeriesCondition, SeriesJoinExec};
 pub use series_join::{is_series_key, is_series_time, with_condition};
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use states_first::states_first;
+pub use timed::{Measured, measured, timed};
 pub use top_rows::{TopRows, top_rows};
 pub use walk::{PlanWalk, TreeWalk};
 pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, Top, Want};

@@ -31,14 +31,19 @@ pub fn finishes_slots(fragment: &Plan) -> bool {
     fragment.is::<EachSlotExec>() || fragment.is::<GapFillExec>() || fragment.children().into_iter().any(finishes_slots)
 }
 
+/// Whether an operator, the aggregate below it and their leaf do their work together.
+#[must_use]
+pub fn is_one_step(plan: &Plan) -> bool {
+    plan.is::<BucketAggregateExec>() || plan.is::<MetadataAggregateExec>()
+}
+
 /// The fragment as it is executed: with pauses, and with windows that count their memory.
 pub fn paced(fragment: &Plan) -> Result<Plan> {
     if finishes_slots(fragment) { with_pauses(Arc::clone(fragment)).data() } else { Ok(Arc::clone(fragment)) }
 }
 
 fn with_pauses(plan: Plan) -> Result<Transformed<Plan>> {
-    // These two operators and the aggregate below them are one step.
-    let is_of_leaf = plan.is::<BucketAggregateExec>() || plan.is::<MetadataAggregateExec>();
+    let is_of_leaf = is_one_step(&plan);
     let plan = if is_of_leaf { Transformed::no(plan) } else { plan.map_children(with_pauses)? };
     let node = &plan.data;
     let holds_rows = node.is::<SortExec>() || node.is::<AggregateExec>() || node.is::<GapFillExec>();

@@ -14,6 +14,7 @@ use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_hyperfunctions::steps::TimeSteps;
 
 use crate::leaf::ChunkScanExec;
+use crate::timed::in_place_of;
 use crate::walk::TreeWalk;
 
 /// The path from an operator down to the leaf. Its operators only select rows by predicates, and neither create nor
@@ -115,7 +116,7 @@ fn derived_column(index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<Derive
 /// The same plan over another leaf with the same columns and properties.
 pub(crate) fn with_leaf(node: &Arc<dyn ExecutionPlan>, leaf: ChunkScanExec) -> Result<Arc<dyn ExecutionPlan>> {
     let children = node.children();
-    let [child] = children.as_slice() else { return Ok(Arc::new(leaf)) };
+    let [child] = children.as_slice() else { return Ok(in_place_of(node, Arc::new(leaf))) };
     let child = with_leaf(child, leaf)?;
     let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
     Arc::clone(node).replace_children(vec![child], options)

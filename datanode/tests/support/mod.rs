@@ -259,6 +259,7 @@ impl Lab {
             chunks: chunks.iter().map(|chunk| self.reference(*chunk)).collect(),
             plan: encode(plan).unwrap(),
             query: 1,
+            is_measured: false,
             change: None,
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -126,6 +126,8 @@ pub struct Traffic {
     pub elapsed_us: AtomicU64,
     pub retries: AtomicU64,
     pub remote: Mutex<wire::ScanStatistics>,
+    /// Whether the shard is to measure the operators of the fragment.
+    pub is_measured: AtomicBool,
 }
 
 impl Traffic {
@@ -146,10 +148,21 @@ impl Traffic {
         sum.row_groups_filtered += more.row_groups_filtered;
         sum.bytes_read += more.bytes_read;
         sum.elapsed_us += more.elapsed_us;
+        // A fragment may be sent once for each slot.
+        if sum.operators.len() == more.operators.len() {
+            for (sum, more) in sum.operators.iter_mut().zip(&more.operators) {
+                sum.runs += more.runs;
+                sum.rows += more.rows;
+                sum.first_us += more.first_us;
+                sum.total_us += more.total_us;
+            }
+        } else {
+            sum.operators.clone_from(&more.operators);
+        }
     }
 
     pub(crate) fn remote(&self) -> wire::ScanStatistics {
-        *self.remote.lock().unwrap_or_else(PoisonError::into_inner)
+        self.remote.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -261,6 +274,7 @@ impl ClusterSource {
                 .collect(),
             plan: Vec::new(),
             query: stamp.query,
+            is_measured: false,
             change: None,
         }
     }
@@ -392,6 +406,7 @@ impl Run {
     async fn start(&mut self, target: Target) -> Result<(), Refusal> {
         let started = Instant::now();
         let (mut request, mut bare) = (self.source.request(&target), None);
+        request.is_measured = self.traffic.is_measured.load(Ordering::Relaxed);
         if !self.source.shares_fragments(&target) {
             let bytes =
                 encode_bare(self.fragment.plan()).map_err(|error| Refusal::Protocol(error.strip_backtrace()))?;

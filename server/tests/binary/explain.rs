@@ -127,6 +127,29 @@ async fn json_has_postgresqls_keys_and_the_measurements_of_each_node() {
 }
 
 #[tokio::test]
+async fn operators_on_other_nodes_have_rows_and_times() {
+    let cluster = Cluster::start(1, 2);
+    let sql = cluster.connect().await;
+    fill(&sql).await;
+    let broadcast = "SELECT name, count(*) FROM m JOIN devices d ON d.id = m.device AND m.v > d.\"Limit\" + 10 \
+                     WHERE v::int % 2 = 0 GROUP BY 1";
+    let as_of = "SELECT count(b.v) FROM m a, LATERAL (SELECT v FROM m WHERE device = a.device AND time < a.time \
+                 ORDER BY time DESC LIMIT 1) b";
+    for (query, counts) in [(broadcast, &[("Hash Join", 18), ("Filter", 24)][..]), (as_of, &[("As-Of Join", 44)])] {
+        let top = tree(&sql, query).await;
+        let remote = find(&top["Plan"], "Remote Scan").unwrap();
+        for (node_type, rows) in counts {
+            assert_eq!(find(remote, node_type).map(|node| &node["Actual Rows"]), Some(&(*rows).into()), "{top:#}");
+        }
+        let mut rest = vec![remote];
+        while let Some(node) = rest.pop() {
+            assert!(node["Actual Total Time"].is_number(), "{node:#}");
+            rest.extend(node["Plans"].as_array().into_iter().flatten());
+        }
+    }
+}
+
+#[tokio::test]
 async fn options_choose_what_is_shown() {
     let node = Node::start();
     let sql = node.connect().await;

@@ -8,10 +8,9 @@ use std::time::Duration;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
-use datafusion::physical_plan::metrics::MetricValue;
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::BroadcastHashJoinExec;
-use meridian_fragment::{Bound, ChunkScanExec, SortColumn, Want};
+use meridian_fragment::{Bound, ChunkScanExec, Measured, SortColumn, Want};
 use serde_json::{Value, json};
 
 use super::node::{Label, Node, identifier};
@@ -21,7 +20,7 @@ use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
 use crate::side::SideExec;
 use crate::source::Traffic;
-use crate::timing::{Actual, actual_in};
+use crate::timing::Actual;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -135,16 +134,31 @@ pub(super) fn actual_of_fragment(scan: &RemoteScanExec) -> Actual {
     slowest_us.map_or(Actual::untimed(rows), |us| Actual::within(rows, Duration::from_micros(us)))
 }
 
-/// The measurements of an operator within a fragment. Shards report only the rows of all their leaves together. Shards
-/// in the gateway's own process may run the very operators of the plan, whose metrics then tell the rest.
+/// The measurements of an operator within a fragment. A leaf that has none shows the rows that it scanned.
 pub(super) fn actual_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<Actual> {
-    if plan.is::<ChunkScanExec>() {
+    measured_on_shards(plan, scan).or_else(|| {
         let rows = scan.traffic().iter().map(|shard| shard.remote().rows_scanned).sum();
-        return (meridian_fragment::leaves_of(scan.fragment()).len() == 1).then(|| Actual::untimed(rows));
+        let is_only_leaf = plan.is::<ChunkScanExec>() && meridian_fragment::leaves_of(scan.fragment()).len() == 1;
+        is_only_leaf.then(|| Actual::untimed(rows))
+    })
+}
+
+/// `None` unless each shard has run the whole fragment to its end.
+fn measured_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<Actual> {
+    let (mut operators, mut rest) = (Vec::new(), vec![scan.fragment()]);
+    while let Some(operator) = rest.pop() {
+        operators.push(operator);
+        rest.extend(operator.children().into_iter().rev());
     }
-    let metrics = plan.metrics()?;
-    let runs = metrics.iter().filter(|metric| matches!(metric.value(), MetricValue::OutputRows(_))).count();
-    actual_in(&metrics).filter(|_| runs == scan.traffic().len() && bytes_received(scan) == 0)
+    let place = operators.iter().position(|operator| Arc::ptr_eq(operator, plan))?;
+    let of_shard = |shard: &Arc<Traffic>| {
+        let own = Some(shard.remote().operators).filter(|all| all.len() == operators.len())?[place];
+        let (first, total) = (Duration::from_micros(own.first_us), Duration::from_micros(own.total_us));
+        // The runs for the slots of a shard are parts of one loop.
+        Some(Measured { loops: own.runs.min(1), rows: own.rows, first, total })
+    };
+    let shards = scan.traffic().iter().map(of_shard).collect::<Option<Vec<_>>>()?;
+    Some(Measured::together(shards.into_iter())).filter(|all| all.loops > 0).map(Actual::from)
 }
 
 pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
