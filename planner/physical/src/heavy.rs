@@ -2,8 +2,8 @@
 //! generate rows.
 //!
 //! Such operators do not await anything, and return only with their next batch. That may never come if a join's filter
-//! accepts no row. So these plans run on threads of their own, where they block no connection. Their operators yield at
-//! every batch, and join filters check for cancellation at every evaluation, which covers at most 8192 rows.
+//! accepts no row. So these plans run on threads of their own, where they block no connection. Their operators yield
+//! between batches, and join filters check for cancellation at every evaluation, which covers at most 8192 rows.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -16,7 +16,7 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::ColumnarValue;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_plan::coop::CooperativeExec;
+
 use datafusion::physical_plan::joins::SortMergeJoinExec;
 use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::many_groups::with_many_groups;
 use crate::operators::facts_of;
+use crate::yielding::YieldingExec;
 
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
 /// takes no memory.
@@ -75,7 +76,7 @@ pub fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
     facts_of(plan).is_heavy || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
 }
 
-/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, its windows count their
+/// The same plan, but its heavy operators yield between batches and end soon after `cancel`, its windows count their
 /// memory, and its aggregates can take very many groups.
 pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
     if !is_heavy(plan.as_ref()) {
@@ -86,7 +87,7 @@ pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Re
             return Ok(Transformed::no(node));
         }
         let node = counted(with_stop(node, cancel)?);
-        Ok(Transformed::yes(Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>))
+        Ok(Transformed::yes(Arc::new(YieldingExec(node)) as Arc<dyn ExecutionPlan>))
     });
     with_many_groups(rewritten?.data)
 }

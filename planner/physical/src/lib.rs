@@ -20,6 +20,7 @@ pub mod rules;
 pub mod look_up;
 pub mod rounds;
 mod many_groups;
+mod yielding;
 pub mod heavy;
 mod timing;
 pub mod joins;

@@ -44,7 +44,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
         "BucketAggregate" => PLAIN.titled("Bucket Aggregate").pushed("buckets"),
         "BucketScan" => PLAIN.titled("Bucket Scan"),
         "ChunkScan" => PLAIN.titled("Chunk Scan"),
-        "CoalesceBatchesExec" | "CoalescePartitionsExec" | "CooperativeExec" => EXCHANGE,
+        "CoalesceBatchesExec" | "CoalescePartitionsExec" | "CooperativeExec" | "YieldingExec" => EXCHANGE,
         "CrossJoinExec" | "NestedLoopJoinExec" => BUFFERING.titled("Nested Loop"),
         "DataSourceExec" => PLAIN.titled("Values Scan").silent(),
         "EachSlot" => PLAIN.titled("Each Slot").pushed("whole slots"),
