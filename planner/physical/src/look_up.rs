@@ -21,7 +21,7 @@ use meridian_proto::packed::Packed;
 use meridian_proto::{SqlType, numeric};
 
 use crate::remote_scan::RemoteScanExec;
-use crate::rules::push_down::for_shards;
+use crate::rules::push_down::filter_for_shards;
 use crate::table::{TableReader, leaf_of};
 
 /// Maximum number of values that are searched one by one in a hypertable, whose rows their times find. More of them are
@@ -64,7 +64,7 @@ pub fn rows_like(
     let mut fragment: Arc<dyn ExecutionPlan> = Arc::new(leaf);
     if needs_filter {
         let condition = reassign_expr_columns(conjunction(predicates), &fragment.schema())?;
-        fragment = for_shards(&(Arc::new(FilterExecBuilder::new(condition, fragment).build()?) as _))?;
+        fragment = filter_for_shards(FilterExecBuilder::new(condition, fragment))?;
     }
     let source = Arc::clone(&reader.source);
     Ok(Some(Arc::new(RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?)))

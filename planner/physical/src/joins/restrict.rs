@@ -18,7 +18,7 @@ use datafusion::physical_expr::utils::split_conjunction;
 use datafusion::physical_expr::window::WindowExpr;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::empty::EmptyExec;
-use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use datafusion::physical_plan::joins::utils::ColumnIndex;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::union::UnionExec;
@@ -30,6 +30,7 @@ use meridian_fragment::{ChunkScanExec, FirstRowsExec, KeyFilter};
 use super::over;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
+use crate::rules::push_down::filter_for_shards;
 
 /// Keys up to which they are listed. A list also prunes slots and row groups, but each key costs time to plan.
 const LISTED_MAX: usize = 128;
@@ -139,7 +140,7 @@ pub(super) fn filtered(input: Plan, condition: Expression) -> Result<Plan> {
             input = restrict(&input, position, &Values::Compared(operator, value), true)?;
         }
     }
-    Ok(Arc::new(FilterExec::try_new(condition, input)?))
+    filter_for_shards(FilterExecBuilder::new(condition, input))
 }
 
 /// `is_tested`: the operators directly above test the values, and will join the scan's fragment.
@@ -222,7 +223,7 @@ fn restricted_scan(
         return Ok(Arc::new(EmptyExec::new(plan.schema())));
     };
     match values.test(&plan.schema(), position, distinct)?.filter(|_| !is_tested) {
-        Some(test) => Ok(Arc::new(FilterExec::try_new(test, Arc::new(scan))?)),
+        Some(test) => filter_for_shards(FilterExecBuilder::new(test, Arc::new(scan))),
         None => Ok(Arc::new(scan)),
     }
 }

@@ -8,6 +8,7 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
+use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{TreeWalk, check_allowed, is_pushable};
@@ -24,24 +25,36 @@ const FILTER_BATCH_ROWS: usize = 1024;
 pub(super) const TOP_ROWS_MAX: usize = 10_000;
 
 pub(crate) fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    plan.transform_up(absorb).data()
+    pushed(plan).data()
 }
 
-fn absorb(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
-    let absorbed = match plan.children().as_slice() {
-        [child] => match child.downcast_ref::<RemoteScanExec>() {
-            Some(scan) => absorbed(&for_shards(&plan)?, scan, ChildrenPropertiesMode::Recompute)?,
-            None => None,
-        },
-        _ => None,
-    };
-    Ok(absorbed.map_or_else(|| Transformed::no(plan), Transformed::yes))
+/// Builds each operator at most once: DataFusion's analysis of a filter takes longer than a short scan.
+fn pushed(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+    let [child] = plan.children()[..] else { return plan.map_children(pushed) };
+    let input = pushed(Arc::clone(child))?;
+    if let Some(scan) = input.data.downcast_ref::<RemoteScanExec>() {
+        let has_same_input = scan.targets().targets.len() == 1
+            && (!input.transformed || Arc::ptr_eq(child.properties(), scan.fragment().properties()));
+        let is_kept = has_same_input && (plan.is::<FilterExec>() || plan.is::<ProjectionExec>());
+        let mode = if is_kept { ChildrenPropertiesMode::Keep } else { ChildrenPropertiesMode::Recompute };
+        if let Some(absorbed) = absorbed(&for_shards(&plan)?, scan, mode)? {
+            return Ok(Transformed::yes(absorbed));
+        }
+    }
+    plan.map_children(|_| Ok(Transformed::new_transformed(Arc::clone(&input.data), input.transformed)))
 }
 
 /// The operator with settings that suit a shard.
 pub fn for_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    let Some(filter) = plan.downcast_ref::<FilterExec>() else { return Ok(Arc::clone(plan)) };
-    Ok(Arc::new(FilterExecBuilder::from(filter).with_batch_size(FILTER_BATCH_ROWS).build()?))
+    match plan.downcast_ref::<FilterExec>().filter(|filter| filter.batch_size() != FILTER_BATCH_ROWS) {
+        Some(filter) => filter_for_shards(FilterExecBuilder::from(filter)),
+        None => Ok(Arc::clone(plan)),
+    }
+}
+
+/// Builds a filter with settings that suit a shard.
+pub fn filter_for_shards(filter: FilterExecBuilder) -> Result<Arc<dyn ExecutionPlan>> {
+    Ok(Arc::new(filter.with_batch_size(FILTER_BATCH_ROWS).build()?))
 }
 
 /// Moves an operator directly above a scan into the scan's fragment; `None` if that is not possible. `mode` tells

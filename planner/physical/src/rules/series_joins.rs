@@ -35,8 +35,9 @@ pub fn place_as_of_joins(plan: Plan) -> Result<Plan> {
 
 /// A hash join as a join of series; `None` if it is none.
 pub(crate) fn as_series_join(plan: &Plan) -> Result<Option<Plan>> {
-    // Most joins have no hypertable, and the search below visits every operator.
-    if !plan.children().into_iter().any(has_only_hypertables) {
+    // The search below rebuilds every operator. Only a filter can give a range of times to a side of other tables.
+    let has_filter = plan.downcast_ref::<HashJoinExec>().is_some_and(|join| join.filter().is_some());
+    if plan.children().into_iter().filter(|side| has_only_hypertables(side)).count() < if has_filter { 1 } else { 2 } {
         return Ok(None);
     }
     let needs = Needs::ALL.below(plan);

@@ -16,7 +16,7 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
-use meridian_planner_physical::rules::push_down::{absorbed, for_shards};
+use meridian_planner_physical::rules::push_down::{absorbed, filter_for_shards};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{has_one_spelling, key_hashes, with_short_numbers};
@@ -107,7 +107,7 @@ fn search(
     let (Some(condition), Some(scan)) = (conjunction_opt(lists), plan.downcast_ref::<RemoteScanExec>()) else {
         return Ok(Some(plan));
     };
-    let filter = for_shards(&(Arc::new(FilterExecBuilder::new(condition, Arc::clone(&plan)).build()?) as _))?;
+    let filter = filter_for_shards(FilterExecBuilder::new(condition, Arc::clone(&plan)))?;
     Ok(Some(absorbed(&filter, scan, ChildrenPropertiesMode::Recompute)?.unwrap_or(plan)))
 }
 
