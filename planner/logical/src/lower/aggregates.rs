@@ -287,7 +287,18 @@ impl Lowering<'_> {
                 .kernel("numeric_deviation", vec![values, Value::constant(is_sample), Value::constant(is_root)]);
         }
         let number = self.cast_number(value.clone(), Typed::plain(&Type::Numeric))?;
-        let square = self.arithmetic(Operator::Multiply, number.clone(), number.clone(), &Type::Numeric)?;
+        // A sum of decimals must fit 38 digits. Squares of more than 19 are wide decimals, whose sum has no such limit.
+        let (number, factor) = match number.data_type {
+            DataType::Decimal128(digits @ 14..=28, scale) => {
+                (number.clone(), number.arrow_cast(&DataType::Decimal128(digits.max(19), scale)))
+            }
+            DataType::Decimal128(29.., _) => {
+                let number = self.kernel("numeric_value", vec![number])?;
+                (number.clone(), number)
+            }
+            _ => (number.clone(), number),
+        };
+        let square = self.arithmetic(Operator::Multiply, factor.clone(), factor, &Type::Numeric)?;
         let mut parts = vec![self.emit(sink, "count", vec![value], clauses)?];
         for summed in [number, square] {
             parts.push(self.emit(sink, "sum", vec![summed], clauses)?);

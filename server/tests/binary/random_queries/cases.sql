@@ -107,3 +107,7 @@ SELECT id FROM a WHERE k IN ((SELECT min(k) FROM a), (SELECT max(k) FROM a)) OR 
 SELECT id FROM a WHERE k IN ((SELECT k FROM b)) AND v IN ((SELECT 1) UNION (SELECT 2));
 SELECT false = s ~ 'a', s ~~ 'a%' IN (true), s || 'b' !~* 'AB' IS NULL FROM a;
 SELECT a.* IS NULL, a.*::text, pg_catalog.date '2020-01-01' FROM a;
+-- Sums of squares beyond 38 digits
+SELECT stddev((900000000 + i)::numeric(18, 9)), variance((900000000 + i)::numeric(18, 9)) FROM generate_series(1, 1000) i;
+SELECT var_pop((9e37 + i)::numeric(38, 0)), stddev_pop((9e27 - i)::numeric(28, 0)) FROM generate_series(1, 1000) i;
+SELECT DISTINCT variance((9e17 + i)::numeric(18, 0)) OVER () FROM generate_series(1, 1000) i;
