@@ -46,6 +46,8 @@ struct Distinct {
     texts: StringArray,
     /// Positions in `texts`, by the hash of the text.
     places: HashMap<u64, u32>,
+    /// For each text, the one that followed it last. Runs and series that take turns need no hash with this guess.
+    followers: Vec<u32>,
 }
 
 /// The result of `run` for all rows; `None` unless exactly one argument is a column, and has texts that repeat.
@@ -62,7 +64,8 @@ pub(crate) fn by_distinct_texts(arguments: &[ColumnarValue], run: Run) -> Result
         let at = calls.iter().position(|call| std::ptr::fn_addr_eq(call.run, run) && call.constants == constants)?;
         Some(calls.remove(at))
     });
-    let (call, places) = match earlier.and_then(|call| call.distinct.places_of(texts).map(|places| (call, places))) {
+    let (call, places) = match earlier.and_then(|mut call| call.distinct.places_of(texts).map(|places| (call, places)))
+    {
         Some(found) => found,
         None => {
             let Some((distinct, places)) = Distinct::of(texts) else { return Ok(None) };
@@ -97,40 +100,42 @@ impl Distinct {
     /// The distinct texts in the order of their first rows, and each row's place among them; `None` if they are many.
     fn of(texts: &StringArray) -> Option<(Self, UInt32Array)> {
         let (mut known, mut distinct) = (HashMap::<u64, u32>::with_capacity(SAMPLES), Vec::new());
-        let places = each_place(texts, |text| {
-            let place = *known.entry(known.hasher().hash_one(text)).or_insert_with(|| {
-                distinct.push(text);
-                distinct.len() as u32 - 1
-            });
-            (distinct[place as usize] == text && distinct.len() * REPEATS_MIN <= texts.len()).then_some(place)
-        })?;
-        Some((Self { texts: distinct.into(), places: known }, places))
+        let (mut places, mut followers, mut place) = (Vec::with_capacity(texts.len()), Vec::<u32>::new(), 0);
+        for text in texts {
+            let before = place as usize;
+            if followers.get(before).is_none_or(|guess| distinct[*guess as usize] != text) {
+                let found = *known.entry(known.hasher().hash_one(text)).or_insert_with(|| {
+                    followers.push(distinct.len() as u32);
+                    distinct.push(text);
+                    distinct.len() as u32 - 1
+                });
+                if distinct[found as usize] != text || distinct.len() * REPEATS_MIN > texts.len() {
+                    return None;
+                }
+                followers[before] = found;
+            }
+            place = followers[before];
+
+            places.push(place);
+        }
+        Some((Self { texts: distinct.into(), places: known, followers }, places.into()))
     }
 
     /// Each row's place among these texts; `None` if a row has another text.
-    fn places_of(&self, texts: &StringArray) -> Option<UInt32Array> {
-        each_place(texts, |text| {
-            let place = *self.places.get(&self.places.hasher().hash_one(text))?;
-            (self.texts.is_valid(place as usize).then(|| self.texts.value(place as usize)) == text).then_some(place)
-        })
+    fn places_of(&mut self, texts: &StringArray) -> Option<UInt32Array> {
+        let text_at = |place: u32| self.texts.is_valid(place as usize).then(|| self.texts.value(place as usize));
+        let (mut places, mut place) = (Vec::with_capacity(texts.len()), 0);
+        for text in texts {
+            let follower = &mut self.followers[place as usize];
+            if text_at(*follower) != text {
+                *follower =
+                    *self.places.get(&self.places.hasher().hash_one(text)).filter(|at| text_at(**at) == text)?;
+            }
+            place = *follower;
+            places.push(place);
+        }
+        Some(places.into())
     }
-}
-
-/// Asks for the place of each run of equal texts, until one has none.
-fn each_place<'a>(
-    texts: &'a StringArray,
-    mut place_of: impl FnMut(Option<&'a str>) -> Option<u32>,
-) -> Option<UInt32Array> {
-    let (mut places, mut previous) = (Vec::with_capacity(texts.len()), None);
-    for text in texts {
-        let place = match previous {
-            Some((same, place)) if same == text => place,
-            _ => place_of(text)?,
-        };
-        places.push(place);
-        previous = Some((text, place));
-    }
-    Some(places.into())
 }
 
 fn seem_to_repeat(texts: &StringArray) -> bool {
