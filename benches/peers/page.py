@@ -104,6 +104,7 @@ OWN_RATIOS = [
     ("rate of the SDK's writer, over that of COPY", "ingest", "SDK, rows/s", "COPY, rows/s"),
     ("time for one device by its name, over that by its id", "fleet", BY_NAME, BY_ID),
     ("time for a text key among 1 M rows, over that among 10,000", "keys", "SELECT, large over small", None),
+    ("the same while the load of these rows is flushed", "keys", "SELECT after the load, large over small", None),
     ("time for a batch of known points, over that for a new one", "keys", "known over new", None),
 ]
 

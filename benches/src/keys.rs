@@ -12,9 +12,14 @@ use crate::report::{Figure, percentile};
 const SMALL_PART: u32 = 100;
 const RUNS: u32 = 500;
 const CLIENTS: &str = "4";
+/// These look-ups share their shard with the flush of the load.
+const AFTER_LOAD: &str = "SELECT after the load";
+/// The pause for that flush, as a multiple of the time of the load.
+const PAUSE_LOADS: u32 = 4;
 
 /// Statements on the row with the key `$1`. The INSERT adds the rows again that the DELETE has removed.
-const STATEMENTS: [(&str, &str); 4] = [
+const STATEMENTS: [(&str, &str); 5] = [
+    (AFTER_LOAD, "SELECT n FROM bench_keys WHERE id = $1"),
     ("SELECT", "SELECT n FROM bench_keys WHERE id = $1"),
     ("UPDATE", "UPDATE bench_keys SET n = n + 1 WHERE id = $1"),
     ("DELETE", "DELETE FROM bench_keys WHERE id = $1"),
@@ -40,7 +45,9 @@ async fn medians_ms(client: &Client, rows: u32) -> Result<Vec<f64>, Error> {
     client.batch_execute("DROP TABLE IF EXISTS bench_keys").await?;
     client.batch_execute("CREATE TABLE bench_keys (id text PRIMARY KEY, n bigint)").await?;
     let fill = format!("INSERT INTO bench_keys SELECT md5(g::text), g FROM generate_series(1, {rows}) g");
+    let started = Instant::now();
     client.batch_execute(&fill).await?;
+    let pause = started.elapsed() * PAUSE_LOADS;
     let keys = format!("SELECT md5(g::text) FROM generate_series(1, {rows}, {}) g", rows.div_ceil(RUNS));
     let (keys, mut medians) = (client.query(&keys, &[]).await?, Vec::new());
     for (name, text) in STATEMENTS {
@@ -55,6 +62,9 @@ async fn medians_ms(client: &Client, rows: u32) -> Result<Vec<f64>, Error> {
         }
         times.sort_by(f64::total_cmp);
         medians.push(percentile(&times, 0.5));
+        if name == AFTER_LOAD {
+            tokio::time::sleep(pause).await;
+        }
     }
     client.batch_execute("DROP TABLE bench_keys").await?;
     Ok(medians)

@@ -13,7 +13,7 @@ use crate::pace::breathe;
 use crate::scan::SortKey;
 
 /// Rows whose keys are made or sorted between two calls of [`breathe`].
-const STEP_ROWS: usize = 4096;
+const STEP_ROWS: usize = 2048;
 
 /// Rows are sorted by the segment-by columns (ascending, NULL first), then by the order-by columns, then by arrival.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,11 +141,11 @@ impl KeyRows {
 /// All rows (number of the batch, row within it) in key order; rows with equal keys stay in order of arrival. This
 /// merge sort breathes, because a sort in one go would block the shard.
 pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u32)> {
-    let all = row_counts.iter().zip(0_u32..);
-    let mut rows: Vec<(u32, u32)> =
-        all.flat_map(|(count, batch)| (0..*count).map(move |row| (batch, row as u32))).collect();
-    let compare =
-        |a: &(u32, u32), b: &(u32, u32)| keys[a.0 as usize].compare(a.1 as usize, &keys[b.0 as usize], b.1 as usize);
+    let mut rows = with_prefixes(keys, row_counts).await;
+    let compare = |a: &Prefixed, b: &Prefixed| {
+        let by_keys = || keys[a.batch as usize].compare(a.row as usize, &keys[b.batch as usize], b.row as usize);
+        a.prefix.cmp(&b.prefix).then_with(by_keys)
+    };
     for run in rows.chunks_mut(STEP_ROWS) {
         run.sort_by(compare);
         breathe().await;
@@ -169,6 +169,40 @@ pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u3
         }
         rows = merged;
         run_rows *= 2;
+    }
+    rows.into_iter().map(|of| (of.batch, of.row)).collect()
+}
+
+/// A row with the first bytes in which keys differ. They decide most comparisons without a miss of the cache.
+#[derive(Clone, Copy)]
+struct Prefixed {
+    prefix: u64,
+    batch: u32,
+    row: u32,
+}
+
+async fn with_prefixes(keys: &[KeyRows], row_counts: &[usize]) -> Vec<Prefixed> {
+    let all = || {
+        let batches = keys.iter().zip(row_counts).zip(0_u32..);
+        batches.flat_map(|((keys, count), batch)| (0..*count).map(move |row| (keys.bytes(row), batch, row as u32)))
+    };
+    let mut common = all().next().map_or(&[][..], |(key, ..)| key);
+    for ((key, ..), count) in all().zip(1..) {
+        if !key.starts_with(common) {
+            common = &common[..common.iter().zip(key).take_while(|(one, other)| one == other).count()];
+        }
+        if count % STEP_ROWS == 0 {
+            breathe().await;
+        }
+    }
+    let mut rows = Vec::with_capacity(row_counts.iter().sum());
+    for (key, batch, row) in all() {
+        let mut prefix = [0; size_of::<u64>()];
+        prefix.iter_mut().zip(&key[common.len()..]).for_each(|(byte, of_key)| *byte = *of_key);
+        rows.push(Prefixed { prefix: u64::from_be_bytes(prefix), batch, row });
+        if rows.len() % STEP_ROWS == 0 {
+            breathe().await;
+        }
     }
     rows
 }
