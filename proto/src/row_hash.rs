@@ -6,7 +6,7 @@
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, make_array};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::datatypes::{DataType, Int64Type, TimeUnit, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -97,6 +97,9 @@ fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, NoHash> {
 /// gives its time in microseconds.
 pub fn numbers_of_times(column: &ArrayRef) -> Result<Int64Array, ArrowError> {
     let numbers = match column.data_type() {
+        DataType::Timestamp(TimeUnit::Microsecond, _) => {
+            return Ok(column.as_primitive::<TimestampMicrosecondType>().reinterpret_cast());
+        }
         DataType::Int64 | DataType::Timestamp(..) => cast(column, &DataType::Int64)?,
         DataType::FixedSizeBinary(_) => {
             let uuids = column.as_fixed_size_binary().iter();

@@ -12,7 +12,7 @@ mod values;
 pub(crate) mod insert;
 pub(crate) mod bound_rows;
 pub(crate) mod insert_run;
-mod insert_batch;
+pub(crate) mod insert_batch;
 mod locking;
 mod decisions;
 mod merge;

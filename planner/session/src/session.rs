@@ -35,6 +35,7 @@ use crate::context::GatewayContext;
 pub use crate::dml::bound_rows::Bound;
 use crate::dml::copy::CopyState;
 pub use crate::dml::copy_points::{Rejected, is_about_row};
+pub use crate::dml::insert_batch::BatchValues;
 use crate::query::cursors::Cursors;
 use crate::query::explain::Watched;
 use crate::routines::Code;

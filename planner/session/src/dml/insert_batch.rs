@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
@@ -26,31 +26,39 @@ use crate::session::{Prepared, Session};
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
 const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
 
+/// The values of a batch's executions.
+pub enum BatchValues {
+    Parameters(Vec<ScalarValue>),
+    /// From [`Session::columns_of_batch`].
+    Columns(Vec<ArrayRef>),
+}
+
 impl Session {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
     pub fn takes_batches(&self) -> bool {
         self.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
     }
 
-    /// Executes a statement once for each set of values in `parameters`. Returns the number of rows that each
-    /// execution has written; `None` if nothing was done.
+    /// Executes a statement once for each set of values. Returns the number of rows that each execution has written;
+    /// `None` if nothing was done.
     pub fn execute_batch<'a>(
         &'a mut self,
         prepared: &'a Prepared,
-        parameters: &'a [ScalarValue],
+        given: &'a BatchValues,
         cancel: CancellationToken,
     ) -> BoxFuture<'a, Result<Option<Vec<usize>>, SqlError>> {
         Box::pin(async move {
             let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
             if let Some(mut run) = self.run_for_batch(insert).await? {
                 run.writer.cancel = cancel;
-                let counts = caught(self.add_batch(&mut run, values, parameters, prepared.parameters.len())).await;
+                let counts = caught(self.add_batch(&mut run, values, given, prepared.parameters.len())).await;
                 self.open_mut()?.inserts_mut().run = Some(run);
                 return match counts {
                     Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => Ok(None),
                     counts => counts.map(Some),
                 };
             }
+            let BatchValues::Parameters(parameters) = given else { return Ok(None) };
             self.end_run(false).await?;
             if !self.keeps_snapshot() {
                 self.named = NamedTables::default();
@@ -95,10 +103,13 @@ impl Session {
         &mut self,
         run: &mut InsertRun,
         values: &Values,
-        parameters: &[ScalarValue],
+        given: &BatchValues,
         width: usize,
     ) -> Result<Vec<usize>, SqlError> {
-        let rows = self.rows_of_batch(&run.writer, &run.maker, values, parameters, width).await?;
+        let rows = match given {
+            BatchValues::Parameters(all) => self.rows_of_batch(&run.writer, &run.maker, values, all, width).await?,
+            BatchValues::Columns(columns) => run.maker.complete(columns, columns[0].len())?,
+        };
         run.held_bytes += rows.get_array_memory_size();
         self.hold(&mut run.writer, rows).await?;
         run.writer.rows = 0;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
@@ -243,14 +243,26 @@ impl Session {
         Ok(())
     }
 
+    /// The provided columns of these executions, if they can join the run straight from their parameters.
+    pub fn columns_of_batch(&self, prepared: &Prepared, executions: &[Bound<'_>]) -> Option<Vec<ArrayRef>> {
+        let Statement::Insert(insert) = &prepared.statement else { return None };
+        let view = self.gateway.cluster.catalog.current();
+        let run = self.transaction.as_ref()?.inserts().run.as_ref()?;
+        let values = values_for_run(insert).filter(|_| run.bound.is_some() && run.takes_batch(insert, &view))?;
+        let mut rows = BoundRows::default();
+        rows.select(insert, values, &prepared.parameters, executions.first()?.oids, &run.maker);
+        let is_taken = |bound: &Bound<'_>| {
+            bound.values.len() == prepared.parameters.len()
+                && rows.push(bound, &run.maker, &run.format).unwrap_or(false)
+        };
+        executions.iter().all(is_taken).then(|| rows.take())
+    }
+
     /// Takes out the run if many executions of this statement can join it at once. The caller must put it back.
     pub(super) async fn run_for_batch(&mut self, insert: &Arc<Insert>) -> Result<Option<Box<InsertRun>>, SqlError> {
         let view = self.gateway.cluster.catalog.current();
-        let takes = |run: &mut Box<InsertRun>| {
-            values_for_run(insert).is_some_and(|values| run.fits(insert, values, &view))
-                && run.writer.checks_only_keys()
-                && run.writer.table.generated.is_empty()
-        };
+        let takes = |run: &mut Box<InsertRun>| run.takes_batch(insert, &view);
+
         let Some(mut run) = self.open_mut()?.inserts_mut().run.take_if(takes) else { return Ok(None) };
         run.gather()?;
         self.make_room(&mut run).await.map(|()| Some(run))
@@ -281,6 +293,12 @@ impl InsertRun {
                 && shape(insert) == shape(&self.first)
         };
         (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
+    }
+
+    fn takes_batch(&self, insert: &Arc<Insert>, view: &CatalogView) -> bool {
+        values_for_run(insert).is_some_and(|values| self.fits(insert, values, view))
+            && self.writer.checks_only_keys()
+            && self.writer.table.generated.is_empty()
     }
 
     /// Turns the bound rows into a held batch.

@@ -2,10 +2,11 @@
 //! messages are consumed only after the whole batch has succeeded. Otherwise they are served as usual, so that each
 //! error comes in its place.
 
+use arrow::array::ArrayRef;
 use bytes::Bytes;
-use datafusion::common::ScalarValue;
+
 use meridian_pgtypes::Encoding;
-use meridian_planner_session::session::Bound;
+use meridian_planner_session::session::{BatchValues, Bound};
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
@@ -23,8 +24,7 @@ const EXECUTIONS_MIN: usize = 4;
 
 pub(super) struct Batch {
     saved: Saved,
-    /// The parameters of all executions.
-    parameters: Vec<ScalarValue>,
+    values: BatchValues,
     /// For each execution, whether the client has asked for a description of its portal.
     is_described: Vec<bool>,
     /// Length of the messages behind the first Bind.
@@ -92,23 +92,42 @@ impl Connection<'_> {
         next.execution_of(first).filter(|_| matches!(next.next(), Some(Request::Bind(_))))?;
         let saved = self.find(&first.statement).ok()?;
         saved.prepared.as_ref().filter(|prepared| prepared.is_batchable())?;
-        let mut batch = Batch { saved, parameters: Vec::new(), is_described: Vec::new(), bytes: 0 };
         let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
-        self.add_execution(&mut batch, first, &mut ahead)?;
-        while batch.is_described.len() < self.batch_max
+        let (mut later, mut is_described) = (Vec::new(), vec![ahead.execution_of(first)?]);
+        let mut ends = vec![self.wire.ahead().len() - ahead.rest.len()];
+        while is_described.len() < self.batch_max
             && let Some(Request::Bind(bind)) = ahead.next()
             && bind.statement == first.statement
-            && self.add_execution(&mut batch, &bind, &mut ahead).is_some()
-        {}
-        (batch.is_described.len() >= EXECUTIONS_MIN).then_some(batch)
+            && let Some(has_describe) = ahead.execution_of(&bind)
+        {
+            later.push(bind);
+            is_described.push(has_describe);
+            ends.push(self.wire.ahead().len() - ahead.rest.len());
+        }
+        let binds: Vec<&Bind> = std::iter::once(first).chain(&later).collect();
+        let values = if let Some(columns) = self.columns_of(&saved, &binds) {
+            BatchValues::Columns(columns)
+        } else {
+            // The batch ends before a parameter that cannot be read.
+            let read: Vec<_> = binds.iter().map_while(|bind| self.read_parameters(&saved, bind).ok()).collect();
+            is_described.truncate(read.len());
+            BatchValues::Parameters(read.into_iter().flatten().collect())
+        };
+        let count = is_described.len();
+        (count >= EXECUTIONS_MIN).then(|| Batch { saved, values, is_described, bytes: ends[count - 1] })
     }
 
-    fn add_execution(&self, batch: &mut Batch, bind: &Bind, ahead: &mut Ahead<'_>) -> Option<()> {
-        let is_described = ahead.execution_of(bind)?;
-        batch.parameters.extend(self.read_parameters(&batch.saved, bind).ok()?);
-        batch.is_described.push(is_described);
-        batch.bytes = self.wire.ahead().len() - ahead.rest.len();
-        Some(())
+    /// The parameters as columns; `None` if an execution needs the general way.
+    fn columns_of(&self, saved: &Saved, binds: &[&Bind]) -> Option<Vec<ArrayRef>> {
+        let first = binds
+            .first()
+            .filter(|first| self.wire.encoding().is_utf8() && saved.oids.len() <= first.parameters.len())?;
+        let is_binary = resolve_formats(&first.formats, first.parameters.len()).ok()??;
+        let alike = binds.iter().filter(|bind| bind.formats == first.formats);
+        let executions: Vec<_> =
+            alike.map(|bind| Bound { oids: &saved.oids, values: &bind.parameters, is_binary: &is_binary }).collect();
+        let prepared = saved.prepared.as_ref().filter(|_| executions.len() == binds.len())?;
+        self.session.columns_of_batch(prepared, &executions)
     }
 
     /// Executes and answers a batch. Returns false if nothing was done.
@@ -118,7 +137,7 @@ impl Connection<'_> {
         self.session.begin_statement(Some(&batch.saved.text.start));
         self.recorder.start();
         let counts =
-            running.watch(self.wire, self.session.execute_batch(prepared, &batch.parameters, running.token())).await;
+            running.watch(self.wire, self.session.execute_batch(prepared, &batch.values, running.token())).await;
         let Some(counts) = counts.map_err(|error| running.explain(error))? else {
             // Smaller batches close in on a refused row, and fit between two upserts of one key.
             self.batch_max = batch.is_described.len() / 4;
@@ -126,7 +145,10 @@ impl Connection<'_> {
         };
         self.batch_max = self.batch_max.max(counts.len() * 3 / 2);
         self.recorder.note_changed(counts.iter().sum::<usize>() as u64);
-        let values = (&prepared.parameters[..], &batch.parameters[..]);
+        let values = match &batch.values {
+            BatchValues::Parameters(all) => (&prepared.parameters[..], &all[..]),
+            BatchValues::Columns(_) => (&[][..], &[][..]),
+        };
         finish_prepared(&mut self.recorder, &self.session, &batch.saved.text, values, counts.len() as u64);
         self.wire.consume(batch.bytes);
         self.tell_notices();
