@@ -76,7 +76,7 @@ impl<T: AsRef<str>> From<T> for Options {
 pub struct WriterOptions {
     /// Rows at which a batch is sent; 65,536 by default.
     pub batch_rows: usize,
-    /// Size at which a batch is sent; 8 MiB by default, 16 MiB at most.
+    /// Size at which a batch is sent; 6 MiB by default, 16 MiB at most.
     pub batch_bytes: usize,
     /// Age at which a batch is sent although it is not full; 100 ms by default.
     pub linger: Duration,
@@ -89,6 +89,7 @@ pub struct WriterOptions {
 impl Default for WriterOptions {
     fn default() -> Self {
         let linger = Duration::from_millis(100);
-        Self { batch_rows: 65_536, batch_bytes: 8 << 20, linger, queue_batches: 2, concurrency: 3 }
+        // From 8 MiB on, the server's allocator takes new pages from the kernel for each request.
+        Self { batch_rows: 65_536, batch_bytes: 6 << 20, linger, queue_batches: 2, concurrency: 3 }
     }
 }
