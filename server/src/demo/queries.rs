@@ -73,7 +73,7 @@ pub async fn run(client: &Client, query: &Query) -> Result<(), Failure> {
     let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) {}", query.sql);
     let explained = client.simple_query(&explain).await.map_err(failed)?;
     let document: Vec<String> = texts(&explained).into_iter().filter_map(|row| row.into_iter().next()).collect();
-    println!("\n  {rows} rows in {milliseconds:.1} ms. {}", where_it_ran(&document.join("\n")));
+    println!("\n  {rows} rows in {milliseconds:.1} ms.{}", where_it_ran(&document.join("\n")));
     Ok(())
 }
 
@@ -98,14 +98,12 @@ fn texts(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
     rows.map(|row| (0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect()).collect()
 }
 
-/// Sums up an EXPLAIN ANALYZE in one sentence: for each table, what ran on the data nodes, and how little of it was
-/// sent.
+/// Sums up an EXPLAIN ANALYZE in one line for each table: what the data nodes have read, and how little they have sent.
 fn where_it_ran(document: &str) -> String {
     let document: Value = serde_json::from_str(document).unwrap_or_default();
     let mut scans = Vec::new();
     collect_scans(&document[0]["Plan"], &mut scans);
-    let parts: Vec<String> = scans.into_iter().map(|(table, scan)| sentence(table, scan)).collect();
-    parts.join("; ")
+    scans.into_iter().map(|(table, scan)| sentence(table, scan)).collect()
 }
 
 fn collect_scans<'a>(plan: &'a Value, scans: &mut Vec<(&'a str, &'a Value)>) {
@@ -120,15 +118,12 @@ fn sentence(table: &str, scan: &Value) -> String {
     let nodes = scan["Data Node"].as_array().map(Vec::as_slice).unwrap_or_default();
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["Node"].as_str()).collect();
     let sum = |field: &str| nodes.iter().filter_map(|node| node[field].as_u64()).sum::<u64>();
-    let (scanned, pruned) = (&scan["Chunks"]["scanned"], &scan["Chunks"]["pruned"]);
-    let ran = match scan["Pushed"].as_str() {
-        Some(pushed) => format!("ran {pushed} there"),
-        None => "read it there".to_owned(),
-    };
+    let [scanned, pruned] = ["scanned", "pruned"].map(|which| scan["Chunks"][which].as_u64().unwrap_or_default());
     format!(
-        "{table}: {} {ran} ({scanned} chunks scanned, {pruned} pruned); of {} rows {} travelled, in {:.1} KiB",
+        "\n  {table}: {} read {} rows in {scanned} of {} chunks, and sent {} rows ({:.1} KiB) to the access node.",
         names.join(", "),
         sum("rows scanned"),
+        scanned + pruned,
         sum("rows returned"),
         sum("bytes") as f64 / 1024.0
     )
@@ -150,9 +145,8 @@ mod tests {
                 {"Node": "dn3", "rows scanned": 16, "rows returned": 16, "bytes": 2048}]}]}]}}]"#;
         assert_eq!(
             where_it_ran(plan),
-            "flights: dn1, dn2 ran filter, partial aggregate there (3 chunks scanned, 9 pruned); \
-             of 150 rows 3 travelled, in 1.5 KiB; \
-             airlines: dn3 read it there (1 chunks scanned, 0 pruned); of 16 rows 16 travelled, in 2.0 KiB"
+            "\n  flights: dn1, dn2 read 150 rows in 3 of 12 chunks, and sent 3 rows (1.5 KiB) to the access node.\
+             \n  airlines: dn3 read 16 rows in 1 of 1 chunks, and sent 16 rows (2.0 KiB) to the access node."
         );
         assert_eq!(where_it_ran("no JSON"), "");
     }

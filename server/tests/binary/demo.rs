@@ -33,14 +33,15 @@ fn the_demo_loads_asks_and_leaves_nothing_behind() {
         "ExpressJet Airlines Inc.",
         "10 rows in",
         "3 rows in",
+        "to the access node.",
         "EWR",
         "JFK",
         "LGA",
     ] {
         assert!(output.stdout.contains(words), "`{words}` is missing in:\n{}", output.stdout);
     }
-    let told = output.stdout.lines().filter(|line| line.contains(" rows in ") && line.contains(" ms. ")).count();
-    assert_eq!(told, 5, "each query tells its rows, its time, and what ran where:\n{}", output.stdout);
+    let told = output.stdout.lines().filter(|line| line.contains(" rows in ") && line.ends_with(" ms.")).count();
+    assert_eq!(told, 5, "each query tells its rows and its time:\n{}", output.stdout);
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "files are left behind");
     assert_eq!(processes_of(temporary.path()), Vec::<String>::new());
 }
