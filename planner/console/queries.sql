@@ -71,9 +71,14 @@ SELECT *, total_ms / sum(total_ms) OVER () AS share
 FROM meridian_information.statements WHERE queryid IS NOT NULL ORDER BY total_ms DESC LIMIT 50
 
 -- view: jobs
-SELECT j.job_id, j.application_name, j.proc_name, j.hypertable_name, j.schedule_interval, s.job_status,
+SELECT j.job_id, j.application_name, j.proc_name, j.schedule_interval,
+       coalesce(a.view_name, j.hypertable_name) AS hypertable_name, s.job_status,
        s.last_run_status, s.last_run_started_at, s.next_start, s.total_runs, s.total_failures, now() AS now
-FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats s USING (job_id) ORDER BY 1
+FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats s USING (job_id)
+LEFT JOIN timescaledb_information.continuous_aggregates a
+       ON a.materialization_hypertable_schema = j.hypertable_schema
+      AND a.materialization_hypertable_name = j.hypertable_name
+ORDER BY 1
 
 -- view: job_errors
 SELECT job_id, proc_name, finish_time, sqlerrcode, err_message, now() AS now
