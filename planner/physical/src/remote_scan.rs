@@ -20,6 +20,7 @@ use meridian_proto::catalog::Table;
 use crate::prune::{Targets, bounds, prune};
 use crate::source::{FragmentSource, PlannedFragment, Traffic};
 use crate::statistics::{ScanEstimate, StatisticsCache};
+use crate::yielding::in_turns;
 
 /// A scan on data nodes. Immutable except for its counters.
 #[derive(Debug)]
@@ -66,7 +67,7 @@ impl RemoteScanExec {
             EmissionType::Incremental,
             Boundedness::Bounded,
         )
-        // The scan awaits the network, so DataFusion need not add an operator that yields.
+        // The scan yields by itself, so DataFusion need not add an operator that yields.
         .with_scheduling_type(SchedulingType::Cooperative);
         let traffic = targets.targets.iter().map(|_| Arc::default()).collect();
         Ok(Self {
@@ -210,7 +211,7 @@ impl ExecutionPlan for RemoteScanExec {
         };
         let traffic = Arc::clone(&self.traffic[partition]);
         let rows = self.source.open(target.clone(), Arc::clone(&self.fragment), self.schema(), traffic, context);
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), in_turns(rows))))
     }
 
     fn supports_limit_pushdown(&self) -> bool {

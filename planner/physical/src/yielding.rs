@@ -10,12 +10,28 @@ use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use meridian_fragment::join::Plan;
 use meridian_fragment::operator_methods;
 
 /// Time after which the next batch ends a turn.
 const TURN: Duration = Duration::from_millis(5);
+
+/// The same batches. A turn also counts the time that their reader takes for them.
+pub(crate) fn in_turns<S: Stream + Unpin>(mut batches: S) -> impl Stream<Item = S::Item> {
+    let (mut began, mut is_over) = (None, false);
+    stream::poll_fn(move |task| {
+        if std::mem::take(&mut is_over) {
+            task.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let since = began.take().unwrap_or_else(Instant::now);
+        let next = ready!(batches.poll_next_unpin(task));
+        is_over = since.elapsed() >= TURN;
+        began = (!is_over).then_some(since);
+        Poll::Ready(next)
+    })
+}
 
 #[derive(Debug)]
 pub(crate) struct YieldingExec(pub Plan);
@@ -51,20 +67,8 @@ impl ExecutionPlan for YieldingExec {
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let mut batches = self.0.execute(partition, context)?;
-        let (mut began, mut is_over) = (None, false);
-        let rows = stream::poll_fn(move |task| {
-            if std::mem::take(&mut is_over) {
-                began = None;
-                task.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            let began = *began.get_or_insert_with(Instant::now);
-            let next = ready!(batches.poll_next_unpin(task));
-            is_over = began.elapsed() >= TURN;
-            Poll::Ready(next)
-        });
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+        let batches = in_turns(self.0.execute(partition, context)?);
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }
 }
 

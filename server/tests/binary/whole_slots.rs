@@ -250,6 +250,23 @@ async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
     }
 }
 
+#[tokio::test]
+async fn an_aggregate_whose_rows_never_pause_ends_with_its_statement() {
+    let cluster = Cluster::start(1, 1);
+    let sql = cluster.connect().await;
+    create_long(&sql, 2, "n, 1, NULL", 100_000).await;
+    let endless =
+        "SELECT string_agg(md5(repeat(x.time::text, 400)), ',') FROM m x JOIN m y USING (device) GROUP BY x.time";
+    sql.run("SET statement_timeout = '2s'").await;
+    assert_eq!(sql.fail(endless).await.0, "57014");
+    let (at_end, mut last) = (busy_ticks(&cluster.access[0]), 0);
+    while busy_ticks(&cluster.access[0]) > last + 2 {
+        last = busy_ticks(&cluster.access[0]);
+        assert!(last - at_end < 150, "the access node still computes");
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+}
+
 /// Hundredths of a second for which a node has used a core.
 fn busy_ticks(node: &Node) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.process_id())).unwrap();
