@@ -39,6 +39,17 @@ upsert = "INSERT INTO t VALUES ($1 + 0) ON CONFLICT (k) DO UPDATE SET n = t.n + 
 assert pipeline(upsert, [*range(190, 210)] * 3) == [1] * 40 + [0] * 10 + [1] * 10
 assert totals() == (210, 250)
 
+# Without a CHECK, the parameters are read straight into columns.
+connection.execute("DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY, n bigint DEFAULT 2, note text)")
+assert pipeline(insert, range(0, 200, 2)) == [1] * 100
+for bad, sqlstate in [(4, b"23505"), (1003, b"23505"), (2**31, b"22003"), ("x", b"22P02")]:
+    assert pipeline(insert, [*range(1000, 1030), bad, *range(1030, 1040)]) == [1] * 30 + [sqlstate]
+assert pipeline(f"{insert} ON CONFLICT DO NOTHING", [*range(200), 199]) == [0, 1] * 100 + [0]
+assert totals() == (200, 400)
+rows = [(None if k % 3 else f"ü{k}", k, None if k % 7 == 0 else -k * 50) for k in range(200, 900)]
+connection.cursor().executemany("INSERT INTO t (note, k, n) VALUES (%s, %s, %s)", rows)
+assert connection.execute("SELECT note, k, n FROM t WHERE k >= 200 ORDER BY k").fetchall() == rows
+
 connection.execute("DROP TABLE t; CREATE TABLE t (k int NOT NULL, n bigint)")
 assert pipeline(insert, [1, 2, 3, "x", 4]) == [1, 1, 1, b"22P02"]
 rows = [(k, n) for k in (-300, 7, 70_000) for n in (-2, -1, None, 255, -40_000, 2**40)]
