@@ -2,6 +2,7 @@
 //! turn. DataFusion's own operator for this counts 128 batches, which take a second if their rows are wide.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
@@ -22,8 +23,8 @@ pub(crate) fn in_turns<S: Stream + Unpin>(mut batches: S) -> impl Stream<Item = 
     let (mut began, mut is_over) = (None, false);
     stream::poll_fn(move |task| {
         if std::mem::take(&mut is_over) {
-            task.waker().wake_by_ref();
-            return Poll::Pending;
+            // Unlike a plain wake-up, this comes after the sockets, and after tasks that other threads woke or aborted.
+            ready!(pin!(tokio::task::yield_now()).poll(task));
         }
         let since = began.take().unwrap_or_else(Instant::now);
         let next = ready!(batches.poll_next_unpin(task));

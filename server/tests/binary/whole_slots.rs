@@ -254,7 +254,7 @@ async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
 async fn an_aggregate_whose_rows_never_pause_ends_with_its_statement() {
     let cluster = Cluster::start(1, 1);
     let sql = cluster.connect().await;
-    create_long(&sql, 2, "n, 1, NULL", 100_000).await;
+    create_long(&sql, 8, "n, n % 16, NULL", 100_000).await;
     let endless =
         "SELECT string_agg(md5(repeat(x.time::text, 400)), ',') FROM m x JOIN m y USING (device) GROUP BY x.time";
     sql.run("SET statement_timeout = '2s'").await;
