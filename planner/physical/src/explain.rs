@@ -128,6 +128,10 @@ impl<'a> Drawing<'a> {
         node.estimate = self.shown.costs.then(|| costs::estimate(plan, estimator.of(plan).rows.round(), &children));
         if self.shown.actuals {
             node.actual = within.map_or_else(|| actual_of(plan), |scan| remote::actual_on_shards(plan, scan));
+            // A join of series runs a narrower scan in place of this one, which counts its traffic here.
+            if let Some(scan) = plan.downcast_ref().filter(|_| node.actual.is_some_and(|actual| actual.loops == 0)) {
+                node.actual = Some(remote::actual_of_fragment(scan)).filter(|of| of.times.is_some()).or(node.actual);
+            }
             let spilled = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).filter(|bytes| *bytes > 0);
             node.details.extend(spilled.map(|bytes| ("Bytes Spilled".to_owned(), json!(bytes))));
         }
