@@ -16,5 +16,6 @@ pub mod relations;
 mod lower;
 mod names;
 pub mod plan;
+pub mod assigned;
 mod stored;
 pub mod bucketed;

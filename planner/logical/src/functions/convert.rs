@@ -73,7 +73,7 @@ pub fn constant(text: &str, sql_type: &SqlType, format: &Format) -> Result<Scala
     ScalarValue::try_from_array(&array, 0)
 }
 
-/// Casts a value. Numerics and the types that Arrow cannot tell are cast by their texts, all others by Arrow.
+/// Casts a value. Texts, numerics and the types that Arrow cannot tell are cast by their texts, all others by Arrow.
 pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<ScalarValue> {
     let (value, given) = match without_type(value) {
         Some((value, given)) if given == *wanted => return Ok(value),
@@ -81,7 +81,8 @@ pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Res
         None => (value.clone(), SqlType::of_arrow(&value.data_type())),
     };
     let needs_text = |of: &SqlType| matches!(of, SqlType::Numeric(_)) || needs_type(of) || of.record().is_some();
-    let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted)) else {
+    let is_read = |of: &SqlType| *of.innermost() == SqlType::Text && *wanted != SqlType::Bytea;
+    let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted) || is_read(given)) else {
         return value.cast_to(&wanted.arrow());
     };
     match meridian_pgtypes::to_text(&given, &value.to_array()?, 0, format) {

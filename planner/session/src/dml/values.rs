@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::DFSchema;
@@ -13,11 +14,11 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::typed_values::{needs_type, without_type};
+
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::functions::convert::cast_value;
-use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::assigned::without_cast;
+use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_physical::texts::texts_of;
 use meridian_planner_syntax::routines::calls::calls_any;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
@@ -25,7 +26,7 @@ use meridian_planner_syntax::statements::update_delete::has_query;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR, UNDEFINED_PARAMETER};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 use tokio_util::sync::CancellationToken;
 
 use super::rows::RowMaker;
@@ -72,7 +73,8 @@ impl Session {
         }
         let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
         let columns = maker.given.iter().enumerate().map(|(index, position)| {
-            cells.column(index, &maker.table.schema.columns[*position], &maker.types[*position])
+            let column = (&maker.table.schema.columns[*position], &maker.types[*position]);
+            cells.column(index, column, || self.planning(&writer.catalog))
         });
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
     }
@@ -126,20 +128,31 @@ struct Cells<'a> {
 }
 
 impl Cells<'_> {
-    fn column(&self, index: usize, column: &Column, of: &SqlType) -> Result<ArrayRef, SqlError> {
+    fn column<'p>(
+        &self,
+        index: usize,
+        (column, of): (&Column, &SqlType),
+        planning: impl Fn() -> Planning<'p>,
+    ) -> Result<ArrayRef, SqlError> {
         // Lengths are checked when the row is built.
         let read_as = match of {
             SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
             other => other,
         };
         let mut builder = ColumnBuilder::new(read_as, self.rows.len());
-        // Values that are not read from a text, and their rows.
-        let (mut scalars, mut places) = (Vec::new(), Vec::new());
+        // Values that are not read from a text, with their rows: finished ones, then the parameters of each other type.
+        let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = vec![Default::default()];
         for (place, row) in self.rows.clone().enumerate() {
-            let scalar = match (self.computed.get(&(row, index)), self.values.cell(row, index)) {
-                (Some(value), _) => value.clone(),
+            let (part, scalar) = match (self.computed.get(&(row, index)), self.values.cell(row, index)) {
+                (Some(value), _) => (0, value.clone()),
                 (None, Cell::Parameter(number)) => {
-                    parameter_for(self.parameters, *number, (&column.name, of), &self.format)?
+                    let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
+                    let value = self.parameters.get(number - 1).ok_or_else(missing)?;
+                    let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
+                    match without_cast(value, of, &self.format)? {
+                        Some(finished) => (0, finished),
+                        None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len()), value.clone()),
+                    }
                 }
                 (None, cell) => {
                     self.push(cell, column, &mut builder)?;
@@ -147,19 +160,31 @@ impl Cells<'_> {
                 }
             };
             builder.push_null();
-            scalars.push(scalar);
-            places.push(place);
+            parts.resize_with(parts.len().max(part + 1), Default::default);
+            parts[part].0.push(scalar);
+            parts[part].1.push(place);
         }
-        if scalars.is_empty() {
-            return Ok(builder.finish());
-        }
-        let others = ScalarValue::iter_to_array(scalars)?;
-        if others.len() == self.rows.len() {
-            return Ok(others);
-        }
+        let mut arrays = vec![builder.finish()];
         let mut order: Vec<_> = (0..self.rows.len()).map(|place| (0, place)).collect();
-        places.into_iter().enumerate().for_each(|(at, place)| order[place] = (1, at));
-        Ok(arrow::compute::interleave(&[&builder.finish(), &others], &order)?)
+        for (part, (scalars, places)) in parts.into_iter().enumerate().filter(|(_, (_, places))| !places.is_empty()) {
+            let array = match part {
+                0 => ScalarValue::iter_to_array(scalars)?,
+                _ => planning().assign_parameters(
+                    scalars,
+                    self.values.expression(self.rows.start + places[0], index)?,
+                    column,
+                )?,
+            };
+            if array.len() == self.rows.len() {
+                return Ok(array);
+            }
+            places.into_iter().enumerate().for_each(|(at, place)| order[place] = (arrays.len(), at));
+            arrays.push(array);
+        }
+        Ok(match &arrays[..] {
+            [texts] => Arc::clone(texts),
+            _ => arrow::compute::interleave(&arrays.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &order)?,
+        })
     }
 
     fn push(&self, cell: &Cell, column: &Column, builder: &mut ColumnBuilder) -> Result<(), SqlError> {
@@ -174,34 +199,6 @@ impl Cells<'_> {
         }
         Ok(())
     }
-}
-
-/// A parameter as a value of a column's type.
-fn parameter_for(
-    parameters: &[ScalarValue],
-    number: usize,
-    (name, of): (&str, &SqlType),
-    format: &Format,
-) -> Result<ScalarValue, SqlError> {
-    let value = parameters.get(number - 1);
-    let value = value.ok_or_else(|| SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}")))?;
-    // Drivers declare the smallest type that holds an integer.
-    Ok(match (value, of) {
-        (ScalarValue::Int16(value), SqlType::Int4) => ScalarValue::Int32(value.map(Into::into)),
-        (ScalarValue::Int16(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
-        (ScalarValue::Int32(value), SqlType::Int8) => ScalarValue::Int64(value.map(Into::into)),
-        (ScalarValue::Int16(value), SqlType::Float8) => ScalarValue::Float64(value.map(Into::into)),
-        (value, wanted) if needs_type(wanted) || wanted.record().is_some() || without_type(value).is_some() => {
-            cast_value(value, wanted, format)?
-        }
-        (value, wanted) if value.data_type() == wanted.arrow() => value.clone(),
-        (value, wanted) => cast_value(value, wanted, format).map_err(|_| {
-            SqlError::new(
-                DATATYPE_MISMATCH,
-                format!("column \"{name}\" is of type {wanted} but parameter ${number} is not of that type"),
-            )
-        })?,
-    })
 }
 
 /// Whether the values call a user's routine. Such a statement cannot share a snapshot or a batch with others.
