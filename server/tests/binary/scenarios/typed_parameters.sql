@@ -10,10 +10,14 @@ PREPARE numbers(int, float8, numeric) AS INSERT INTO t (id, i, r, n, s) VALUES (
 EXECUTE numbers(9, 2.9, 2.5);
 EXECUTE numbers(10, -3.5, -2.005);
 EXECUTE numbers(11, 1e300, 1);
+--> error 22003
 EXECUTE numbers(12, 1e-300, 1);
+--> error 22003
 EXECUTE numbers(13, 1, 999.995);
+--> error 22003
 PREPARE narrow(bigint) AS INSERT INTO t (id, s) VALUES (14, $1);
 EXECUTE narrow(40000);
+--> error 22003
 EXECUTE narrow(-5);
 PREPARE written(float8, timestamp) AS INSERT INTO t (id, i, tz) VALUES (15, $1::int, $2::timestamptz);
 EXECUTE written(2.9, '2024-07-01 12:00');
@@ -26,4 +30,5 @@ CREATE TABLE docs (doc jsonb);
 PREPARE doc(text) AS INSERT INTO docs VALUES ($1::jsonb);
 EXECUTE doc('{"b":1,  "a":2, "b":3}');
 EXECUTE doc('no JSON');
+--> error 22P02
 SELECT doc, doc = '{"a": 2, "b": 3}' FROM docs;
