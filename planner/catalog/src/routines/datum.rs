@@ -12,12 +12,13 @@ use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::record_field;
-use meridian_planner_binder::types::EnumType;
-use meridian_planner_binder::types::Enums;
+use meridian_planner_binder::casts::{Context, context_of};
+use meridian_planner_binder::types::{self, EnumType, Enums};
 use meridian_planner_syntax::routines::{literal, qualified};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::packed::Packed;
 use meridian_proto::types::RecordField;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +91,22 @@ impl Type {
         matches!(self.sql, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
     }
 
+    /// Whether an assignment to a type needs SQL's cast, since the value's text would give another result.
+    pub fn is_assigned_by_cast(&self, to: &Self) -> bool {
+        let [from, wanted] = [self, to].map(|of| types::Type::of_sql(&of.sql).0);
+        // A cast would cut a text that an assignment must refuse.
+        let is_cast = |of: &types::Type| !of.innermost().is_string() && of.innermost().composite().is_none();
+        let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= Context::Assignment);
+        (has_cast && is_cast(&from) && is_cast(&wanted)) || (to.sql == SqlType::Text && self.is_respelled())
+    }
+
+    /// Whether the cast to a text differs from the type's text form.
+    pub fn is_respelled(&self) -> bool {
+        matches!(self.sql, SqlType::Bool | SqlType::Char(_) | SqlType::Packed(Packed::Inet))
+    }
+
     /// The type's family and its rank there. A value is cast implicitly to the higher ranks of its family.
-    pub fn rank(&self) -> Option<(&'static str, u32)> {
+    pub(crate) fn rank(&self) -> Option<(&'static str, u32)> {
         Some(match self.sql {
             SqlType::Int2 => ("number", 0),
             SqlType::Int4 => ("number", 1),

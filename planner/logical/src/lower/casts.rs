@@ -57,6 +57,11 @@ impl Lowering<'_> {
                 return self.cast(number, Typed::plain(&Numeric), to);
             }
             (other, _) if *other == Unknown || value.data_type == DataType::Utf8 => return self.input(value, to),
+            // Its input function refuses a wrong length with a user's error, which Arrow does not.
+            (Type::Bytea, Type::Uuid) => {
+                let digits = self.kernel("encode", vec![value, Value::constant("hex")])?;
+                return self.input(digits, to);
+            }
             (_, Jsonb) => return self.cast(value, from, Typed::TEXT).and_then(|text| self.input(text, to)),
             (_, Type::Array(_)) => self.kernel("make_array", vec![value])?,
             (Timestamptz, Timestamp | Date | Time) => {

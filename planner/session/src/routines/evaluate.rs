@@ -322,7 +322,7 @@ impl Session {
         }
     }
 
-    /// Converts values as an assignment does: by a cast between numbers or times, else by way of their text.
+    /// Converts values as an assignment does: by a cast if there is one, else by way of their text.
     pub(super) fn convert(&mut self, datum: Datum, wanted: &Type) -> Result<Datum, SqlError> {
         let (rows, of) = (datum.values.len(), wanted.clone());
         if datum.of == of && (of.name.is_none() || (of.sql.record().is_some() && of == of.sql.clone().into())) {
@@ -334,11 +334,12 @@ impl Session {
         // The cast to a domain would cut a text that an assignment must refuse.
         let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
             true => self.convert(datum, &Type { sql: of.sql.clone(), name: None })?,
+            false if datum.of.is_respelled() && matches!(of.sql, SqlType::Varchar(_) | SqlType::Char(_)) => {
+                self.convert(datum, &SqlType::Text.into())?
+            }
             false => datum,
         };
-        let is_kin = datum.of.rank().zip(of.rank()).is_some_and(|(one, other)| one.0 == other.0);
-        let is_spelled = of.sql == SqlType::Text && matches!(datum.of.sql, SqlType::Bool | SqlType::Char(_));
-        if is_kin || is_spelled || of.name.is_some() {
+        if datum.of.is_assigned_by_cast(&of) || of.name.is_some() {
             let text = format!(
                 "{SELECT}{}::{}{}",
                 input(0, &datum.of),

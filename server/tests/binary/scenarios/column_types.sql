@@ -60,3 +60,9 @@ DROP TYPE mood;
 --> error 2BP01
 DROP TYPE mood CASCADE;
 SELECT * FROM m;
+
+-- PostgreSQL has no cast from bytes to a uuid.
+--! SELECT '\x000102030405060708090a0b0c0d0e0f'::bytea::uuid;
+--> 00010203-0405-0607-0809-0a0b0c0d0e0f
+--! SELECT b::uuid FROM (VALUES ('\x0001'::bytea)) v (b);
+--> error 22P02

@@ -81,3 +81,18 @@ SELECT visit(x) FROM generate_series(1, 5) x ORDER BY x DESC LIMIT 2;
 SELECT count(*) FROM (SELECT visit(x) FROM generate_series(1, 5) x ORDER BY x LIMIT 1) s;
 SELECT visit(x) FROM generate_series(6, 7) x ORDER BY 1 DESC LIMIT 1;
 SELECT id FROM visits ORDER BY n;
+
+-- An assignment casts where a cast exists. The value's text would give an error or another result.
+DO $$ DECLARE i interval := '25 hours'; t time := i; BEGIN ASSERT t = '01:00', t; END $$;
+DO $$ DECLARE s timestamptz := '2020-01-01 10:30+00'; t time := s; BEGIN ASSERT t = s::time, t; END $$;
+DO $$ DECLARE a inet := '10.1.2.3/8'; n cidr := a; BEGIN ASSERT n = '10.0.0.0/8', n; END $$;
+DO $$ DECLARE a numeric[] := '{1.5,NULL,-2.5}'; b int[] := a; BEGIN ASSERT b::text = '{2,NULL,-3}', b; END $$;
+DO $$ DECLARE a float8[] := '{1.25}'; b numeric(3,1)[] := a; BEGIN ASSERT b::text = '{1.3}', b; END $$;
+DO $$ DECLARE a bigint[] := '{3000000000}'; b int[] := a; BEGIN END $$;
+--> error
+DO $$ DECLARE a inet := '10.1.2.3'; t text := a; v varchar := a; BEGIN ASSERT t = '10.1.2.3/32' AND v = t, t || v; END $$;
+DO $$ DECLARE v varchar(4) := true; c char(5) := false; BEGIN ASSERT v = 'true' AND c = 'false', v || c; END $$;
+DO $$ DECLARE v varchar(4) := false; BEGIN END $$;
+--> error
+DO $$ DECLARE a text[] := '{abc}'; v varchar(2)[] := a; BEGIN END $$;
+--> error
