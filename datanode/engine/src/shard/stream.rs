@@ -146,7 +146,8 @@ impl<D: Disk> ScanStream<D> {
     /// Reads only one of `step` row groups, for statistics. Chunks begin their count at different row groups.
     #[must_use]
     pub fn sampled(mut self, step: u64, chunk: ChunkId) -> Self {
-        (self.step, self.passed) = (step.max(1), chunk.0);
+        self.step = step.max(1);
+        self.passed = phase_of(chunk, self.step);
         let memory = std::mem::take(&mut self.memory);
         self.memory = memory.into_iter().filter(|_| self.is_sampled()).collect();
         self
@@ -436,4 +437,27 @@ pub(super) fn row_bytes(columns: &[Column]) -> usize {
 
 pub(super) fn rows(error: ArrowError) -> EngineError {
     EngineError::Rows(error.to_string())
+}
+
+/// Where a chunk begins its count, below `step`. A chunk with fewer row groups than `step` is read or skipped as a
+/// whole. Multiples of the golden ratio spread those that are read over all times, while chunks have serial numbers.
+fn phase_of(chunk: ChunkId, step: u64) -> u64 {
+    let fraction = chunk.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    ((u128::from(fraction) * u128::from(step)) >> 64) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_takes_its_share_of_every_run_of_chunks() {
+        for (row_groups, step, chunks) in [(14, 42, 16), (1, 8, 40), (3, 100, 200), (50, 7, 4)] {
+            for first in 0..500 {
+                let taken = (first..first + chunks).map(|chunk| (phase_of(ChunkId(chunk), step) + row_groups) / step);
+                let (taken, share) = (taken.sum::<u64>(), chunks * row_groups / step);
+                assert!(taken.abs_diff(share) <= 3, "{taken} of {row_groups} row groups from chunk {first} on");
+            }
+        }
+    }
 }
