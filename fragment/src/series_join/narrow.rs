@@ -1,10 +1,10 @@
 //! The outer rows of a join of series are read first. If they are few, the inner scan gets their keys and times as a
-//! condition, and skips all other series and row groups.
+//! condition, and skips all other series and row groups. If they are many, it gets the times that their filter allows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef};
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{concat, sort_to_indices};
 use arrow::datatypes::Schema;
 use datafusion::common::{Result, ScalarValue};
@@ -14,10 +14,10 @@ use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
 
-use super::condition::SeriesCondition;
+use super::condition::{Edge, SeriesCondition};
 use super::sides::OuterRows;
-use crate::bound::bounds_of;
-use crate::trace::{trace, with_leaf};
+use crate::bound::{Bound, bounds_of};
+use crate::trace::{derived, trace, with_leaf};
 use crate::want::is_exact;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -53,6 +53,48 @@ pub(super) fn condition_of(
     Ok(conjunction_opt(terms))
 }
 
+/// A condition that the partners of all rows of `outer` satisfy, known from its filters alone.
+pub(super) fn condition_of_filters(on: &SeriesCondition, outer: &Plan) -> Option<Expression> {
+    if let Some(input) = sorted_input(outer) {
+        return condition_of_filters(on, input);
+    }
+    let time = on.time.as_ref().filter(|time| time.is::<Column>())?;
+    let predicates = trace(outer)?.predicates;
+    let bounds: Vec<Bound> =
+        predicates.iter().flat_map(|(predicate, columns)| bounds_of(predicate, &positions_of(columns))).collect();
+    let mut terms = Vec::new();
+    for Bound { column, min, max } in &bounds {
+        for (edge, op, end) in [(&on.from, Operator::GtEq, min), (&on.to, Operator::LtEq, max)] {
+            let value = edge.as_ref().zip(end.as_ref()).and_then(|(edge, end)| edge_at(edge, outer, *column, end));
+            terms.extend(value.map(|value| compared(time, op, value)));
+        }
+    }
+    conjunction_opt(terms)
+}
+
+/// The edge of a row that has `value` in this column of the table. `None` unless the edge depends on that column alone,
+/// and never falls as it rises.
+fn edge_at(edge: &Edge, outer: &Plan, column: usize, value: &ScalarValue) -> Option<ScalarValue> {
+    let edge = derived(&edge.time, outer).filter(|edge| edge.column == column && edge.has_only_steps)?;
+    edge.steps.filter(|steps| steps.is_exact() && *steps.column_type() == value.data_type())?;
+    let row = RecordBatch::try_from_iter([("time", value.to_array().ok()?)]).ok()?;
+    // No row need have this value, so an overflow is no error.
+    let times = edge.expr.evaluate(&row).and_then(|times| times.into_array(1)).ok()?;
+    ScalarValue::try_from_array(&times, 0).ok().filter(|time| !time.is_null())
+}
+
+fn positions_of(columns: &[Option<usize>]) -> Vec<usize> {
+    columns.iter().map(|column| column.unwrap_or(usize::MAX)).collect()
+}
+
+/// The input of an operator that only sorts or paces all its rows.
+fn sorted_input(plan: &Plan) -> Option<&Plan> {
+    match (&plan.children()[..], plan.name(), plan.fetch()) {
+        ([input], "SortExec" | "Paced", None) => Some(*input),
+        _ => None,
+    }
+}
+
 fn terms_of_key(key: &Expression, values: &ArrayRef, inner: &Schema) -> Result<Vec<Expression>> {
     let count = values.len() - values.null_count();
     if count == 0 || !is_exact(values.data_type()) {
@@ -77,15 +119,13 @@ fn compared(column: &Expression, op: Operator, value: ScalarValue) -> Expression
 /// if the part does more than to select and to sort rows.
 pub fn with_condition(plan: &Plan, condition: &Expression) -> Result<Option<(Plan, Plan)>> {
     if let Some(trace) = trace(plan) {
-        let positions: Vec<usize> = trace.columns.iter().map(|column| column.unwrap_or(usize::MAX)).collect();
+        let positions = positions_of(&trace.columns);
         let bounds = bounds_of(condition, &positions).into_iter().filter(|bound| trace.leaf.fits(bound)).collect();
         let bounded = with_leaf(plan, trace.leaf.with_bounds(bounds)?)?;
         let filtered = Arc::new(FilterExec::try_new(Arc::clone(condition), Arc::clone(&bounded))?);
         return Ok(Some((bounded, filtered)));
     }
-    let ([input], "SortExec" | "Paced", None) = (&plan.children()[..], plan.name(), plan.fetch()) else {
-        return Ok(None);
-    };
+    let Some(input) = sorted_input(plan) else { return Ok(None) };
     let Some((bounded, filtered)) = with_condition(input, condition)? else { return Ok(None) };
     let over = |input| {
         Arc::clone(plan).replace_children(vec![input], ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))

@@ -19,7 +19,7 @@ use meridian_proto::rows::batch_bytes;
 
 use super::condition::SeriesCondition;
 use super::joined_schema;
-use super::narrow::{Narrow, condition_of, with_condition};
+use super::narrow::{Narrow, condition_of, condition_of_filters, with_condition};
 use super::sides::{InnerRows, OuterRows, Reader};
 use crate::leaf::{PART_BATCH_ROWS, context_of_part, pause};
 use crate::memory_pool::SERIES_JOIN;
@@ -47,6 +47,7 @@ pub(super) struct Joining {
 }
 
 struct Outer {
+    plan: Plan,
     /// `None` after the last rows.
     input: Option<SendableRecordBatchStream>,
     /// Batches that were read. The first is being joined.
@@ -112,7 +113,8 @@ impl Joining {
             memory: memory.new_empty(),
         };
         let input = Some(outer.execute(0, context_of_part(&context, outer, None))?);
-        let outer = Outer { input, batches: VecDeque::new(), at: Place::default(), is_matched: Vec::new(), memory };
+        let (plan, batches) = (Arc::clone(outer), VecDeque::new());
+        let outer = Outer { plan, input, batches, at: Place::default(), is_matched: Vec::new(), memory };
         Ok(Self { reader, schema, filter_schema: Arc::new(filter_schema), context, outer, inner, inner_plan })
     }
 
@@ -149,7 +151,7 @@ impl Joining {
     fn begin_inner(&self, plan: &Plan, narrow: Option<Narrow>) -> Result<SendableRecordBatchStream> {
         let condition = match self.outer.input {
             None => condition_of(&self.reader.on, &self.outer.batches, &plan.schema())?,
-            Some(_) => None,
+            Some(_) => condition_of_filters(&self.reader.on, &self.outer.plan),
         };
         // A shard skips series by the filter. The filter need not run there, since the join drops the same rows.
         let narrowed = match (condition, narrow) {

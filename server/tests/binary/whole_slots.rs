@@ -220,6 +220,40 @@ async fn a_long_series_streams_through_a_window_and_few_outer_rows_read_few_inne
 }
 
 #[tokio::test]
+async fn many_outer_rows_read_only_the_inner_times_that_their_filter_allows() {
+    let node = Node::start_with(&["--set", "data.scan_memory=16MiB"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE m (time timestamptz NOT NULL, device int)").await;
+    sql.run("SELECT create_hypertable('m', 'time', 'device', 1, chunk_time_interval => interval '1 day')").await;
+    sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    sql.run(
+        "INSERT INTO m SELECT timestamptz '2024-03-01' + n * interval '1 minute', device \
+         FROM generate_series(0, 5 * 1440 - 1) n, generate_series(1, 100) device",
+    )
+    .await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
+    const DAY: u64 = 144_000;
+    for (times, pairs, inner_days) in [
+        ("b.time = a.time - interval '1 day'", DAY, 1),
+        ("b.time = a.time + interval '24 hours'", DAY, 1),
+        ("b.time = date_trunc('day', a.time)", DAY, 1),
+        ("b.time BETWEEN a.time - interval '1 minute' AND a.time + interval '1 minute'", 3 * DAY, 3),
+        ("b.time > a.time - interval '2 minutes' AND b.time < a.time", DAY, 2),
+        // A month has no fixed length.
+        ("b.time = a.time + interval '1 month -30 days'", DAY, 5),
+    ] {
+        let query = format!(
+            "SELECT count(b.time) FROM m a LEFT JOIN m b ON b.device = a.device AND {times} \
+             WHERE a.time >= '2024-03-04' AND a.time < '2024-03-05'"
+        );
+        assert_eq!(sql.one(&query).await, pairs.to_string(), "{query}");
+        let plan = plan(&sql, &query).await;
+        assert!(plan.contains("series join") && !plan.contains("retries"), "{plan}");
+        assert!(total(&plan, "rows scanned") <= (1 + inner_days) * DAY, "{plan}");
+    }
+}
+
+#[tokio::test]
 async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
     let cluster = Cluster::start(1, 1);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);
