@@ -393,8 +393,10 @@ impl LeafReader<'_> {
                 bounds.extend(top.bound().as_ref().and_then(engine_bound));
             }
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
+            // The chunks' own numbers may lie at any distance. The first one makes the shards differ.
+            let place = chunks[0].chunk.0 + at as u64;
             let read = match self.shard.scan_for(scan, want.clone()) {
-                Ok(stream) => self.read_chunk(stream.sampled(step, chunk.chunk).counted_in(&self.memory), &open).await,
+                Ok(stream) => self.read_chunk(stream.sampled(step, place).counted_in(&self.memory), &open).await,
                 Err(refusal) => self.hand_over(&open, Err(refusal)).await.map(|()| None),
             };
             match (read, &mut facts) {

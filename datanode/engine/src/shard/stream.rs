@@ -10,7 +10,6 @@ use arrow::compute::{concat_batches, filter_record_batch};
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
 use futures::future::join;
-use meridian_proto::ChunkId;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Refusal, Ts};
 
@@ -143,11 +142,11 @@ impl<D: Disk> ScanStream<D> {
         Self { held: Rc::clone(memory), ..self }
     }
 
-    /// Reads only one of `step` row groups, for statistics. Chunks begin their count at different row groups.
+    /// Reads only one of `step` row groups, for statistics. `place` rises by one for each chunk of a scan.
     #[must_use]
-    pub fn sampled(mut self, step: u64, chunk: ChunkId) -> Self {
+    pub fn sampled(mut self, step: u64, place: u64) -> Self {
         self.step = step.max(1);
-        self.passed = phase_of(chunk, self.step);
+        self.passed = phase_of(place, self.step);
         let memory = std::mem::take(&mut self.memory);
         self.memory = memory.into_iter().filter(|_| self.is_sampled()).collect();
         self
@@ -439,10 +438,10 @@ pub(super) fn rows(error: ArrowError) -> EngineError {
     EngineError::Rows(error.to_string())
 }
 
-/// Where a chunk begins its count, below `step`. A chunk with fewer row groups than `step` is read or skipped as a
-/// whole. Multiples of the golden ratio spread those that are read over all times, while chunks have serial numbers.
-fn phase_of(chunk: ChunkId, step: u64) -> u64 {
-    let fraction = chunk.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+/// Where a chunk begins its count, below `step`. A chunk with fewer row groups than `step` gives one or none.
+/// Multiples of the golden ratio spread the chunks that give one over the whole scan.
+fn phase_of(place: u64, step: u64) -> u64 {
+    let fraction = place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((u128::from(fraction) * u128::from(step)) >> 64) as u64
 }
 
@@ -454,7 +453,7 @@ mod tests {
     fn a_sample_takes_its_share_of_every_run_of_chunks() {
         for (row_groups, step, chunks) in [(14, 42, 16), (1, 8, 40), (3, 100, 200), (50, 7, 4)] {
             for first in 0..500 {
-                let taken = (first..first + chunks).map(|chunk| (phase_of(ChunkId(chunk), step) + row_groups) / step);
+                let taken = (first..first + chunks).map(|place| (phase_of(place, step) + row_groups) / step);
                 let (taken, share) = (taken.sum::<u64>(), chunks * row_groups / step);
                 assert!(taken.abs_diff(share) <= 3, "{taken} of {row_groups} row groups from chunk {first} on");
             }
