@@ -140,7 +140,7 @@ def run(options):
         for key in options.engines.split(","):
             own = pathlib.Path(folder) / key
             own.mkdir()
-            # A process of its own: an engine within this one would keep its memory and threads while others are measured.
+            # A process of its own: here, an engine would keep its memory and threads while others are measured.
             child = os.fork()
             if child == 0:
                 result = run_engine(ENGINES[key], str(own), csv, rows, shape, sets, options)
