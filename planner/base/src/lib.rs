@@ -27,5 +27,6 @@ pub mod errors;
 pub mod environment;
 pub mod role_memory;
 
-#[cfg(any(test, feature = "fixtures"))]
+// Not behind a feature: `cargo test` would then compile every crate above this one a second time.
+#[doc(hidden)]
 pub mod fixtures;

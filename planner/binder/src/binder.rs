@@ -35,8 +35,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::Format;
+use sqlparser::ast;
 
 pub use self::clause::Clause;
 use self::scope::Level;

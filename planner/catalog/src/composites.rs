@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{DataType, Ident};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_syntax::name::Name;
@@ -15,6 +14,7 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::schema::Column;
 use meridian_proto::types::{ARRAY_OID_BIT, RecordField, RecordType};
+use sqlparser::ast::{DataType, Ident};
 
 use crate::statement_catalog::StatementCatalog;
 

@@ -10,7 +10,6 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
-use datafusion::sql::sqlparser::ast;
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -29,6 +28,7 @@ use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use sqlparser::ast;
 
 use crate::bind::{bind, check_may_be_kept};
 use crate::generic_scan::{Bindings, GenericCatalog, GenericScanExec};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::Schema;
 use datafusion::common::{DFSchema, ScalarValue};
-use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::{needs_type, without_type};
 use meridian_planner_binder::binder::Clause;
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use crate::functions::convert::cast_value;
 use crate::plan::{Assignment, Planning};

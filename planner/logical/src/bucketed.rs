@@ -3,15 +3,15 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, OrderByKind, SelectItem, SetExpr, TableFactor,
-    Value,
-};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::calls::function_name;
 use meridian_planner_syntax::name::{Name, identifier, object_name};
 use meridian_planner_syntax::statements::hypertable::{argument_expr, argument_name};
 use meridian_planner_syntax::walk::{visit_expressions, visit_expressions_mut};
+use sqlparser::ast::{
+    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, OrderByKind, SelectItem, SetExpr, TableFactor,
+    Value,
+};
 
 use crate::functions::session;
 

@@ -14,8 +14,6 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
-use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
@@ -31,6 +29,8 @@ use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::WalkMut;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
+use sqlparser::tokenizer::Span;
 
 use crate::functions::convert::constant;
 use crate::functions::plan_parameter::plan_parameter;

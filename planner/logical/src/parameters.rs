@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, Expr, Value, ValueWithSpan};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::walk::visit_expressions;
+use sqlparser::ast::{self, Expr, Value, ValueWithSpan};
 
 /// The number of uses of each parameter in a query.
 pub(crate) fn parameter_uses(query: &ast::Query) -> BTreeMap<usize, usize> {

@@ -8,7 +8,6 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
@@ -21,6 +20,7 @@ use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use crate::expansion::{check_casts, check_size};
 use crate::functions::simplified;

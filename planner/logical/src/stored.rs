@@ -1,6 +1,5 @@
 //! Definitions that the catalog keeps as SQL. PostgreSQL resolves their names and constants once, at CREATE.
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::Clause;
@@ -12,6 +11,7 @@ use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::INVALID_OBJECT_DEFINITION;
+use sqlparser::ast;
 
 use crate::plan::{Assignment, Planning};
 

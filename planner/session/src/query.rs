@@ -10,7 +10,6 @@ use arrow::array::RecordBatch;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt, stream};
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::environment::Environment;
@@ -33,6 +32,7 @@ use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 

@@ -1,10 +1,10 @@
 //! Names of built-in functions, and CALL of built-in procedures. Their signatures are in the binder's registry.
 
-use datafusion::sql::sqlparser::ast::{
-    self, Expr, FunctionArg, FunctionArguments, Ident, ObjectName, ObjectNamePart, SelectItem, SetExpr, Value,
-};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::UNDEFINED_FUNCTION;
+use sqlparser::ast::{
+    self, Expr, FunctionArg, FunctionArguments, Ident, ObjectName, ObjectNamePart, SelectItem, SetExpr, Value,
+};
 
 use crate::output_names::HIDDEN;
 use crate::statements::hypertable::{argument_expr, argument_name};

@@ -4,9 +4,9 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::Visit;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast::Visit;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::walk::visit_relations;
 

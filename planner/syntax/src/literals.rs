@@ -1,8 +1,8 @@
 //! Replaces the literals of a stored text. PostgreSQL reads a constant once, at CREATE. A stored text would be
 //! read again with the time zone, the date style, the clock and the search path of each session.
 
-use datafusion::sql::sqlparser::tokenizer::{Location, Token};
 use meridian_planner_base::error::{Place, SqlError};
+use sqlparser::tokenizer::{Location, Token};
 
 use crate::tokens::tokenize;
 

@@ -1,8 +1,8 @@
 //! Names of tables and other objects, as statements write them.
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
+use sqlparser::ast;
 
 use crate::current_database::{check_database, within_database};
 use crate::tokens::{Cursor, tokenize};

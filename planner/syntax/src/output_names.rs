@@ -1,9 +1,7 @@
 //! Names of output columns, as PostgreSQL derives them (`FigureColname` in parse_target.c). In a plan, a name may have
 //! a hidden suffix that makes it unique, which clients never see.
 
-use datafusion::sql::sqlparser::ast::{
-    self, AccessExpr, CastKind, DataType, Expr, Query, SelectItem, SetExpr, TimezoneInfo, Value,
-};
+use sqlparser::ast::{self, AccessExpr, CastKind, DataType, Expr, Query, SelectItem, SetExpr, TimezoneInfo, Value};
 
 use crate::name::identifier;
 

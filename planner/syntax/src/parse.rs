@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::parser::Parser;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::procedure_call;
 use crate::current_database::written_databases;

@@ -1,7 +1,7 @@
 //! Positions of errors. The binder knows the line and column of a token, but not the text that they refer to.
 
-use datafusion::sql::sqlparser::tokenizer::{Location, Token};
 use meridian_planner_base::error::{Place, SqlError};
+use sqlparser::tokenizer::{Location, Token};
 
 use crate::tokens::{position_of, tokenize};
 

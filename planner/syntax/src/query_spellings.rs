@@ -1,9 +1,9 @@
 //! Forms of queries that sqlparser lacks. Their tokens become forms that it has, with marks for the
 //! binder. A tree with such marks can be printed and parsed again, as views are.
 
-use datafusion::sql::sqlparser::ast::{Expr, Ident, OrderByExpr, WindowSpec};
-use datafusion::sql::sqlparser::keywords::Keyword;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::ast::{Expr, Ident, OrderByExpr, WindowSpec};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::spellings::{is, keyword};
 

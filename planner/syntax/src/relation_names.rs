@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, Ident, ObjectName, TableFactor, VisitorMut};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast::{self, Ident, ObjectName, TableFactor, VisitorMut};
 
 use crate::name::{Name, identifier, object_name};
 use crate::query_spellings::Exclusion;

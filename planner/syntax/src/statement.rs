@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::Generated;
@@ -12,6 +11,7 @@ use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, SqlType};
+use sqlparser::ast;
 
 use crate::fingerprint::Fingerprint;
 use crate::name::Name;

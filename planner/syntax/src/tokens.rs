@@ -2,14 +2,12 @@
 //! form. Errors name a token's position in the text.
 
 use crate::current_database::check_database;
-use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
-use datafusion::sql::sqlparser::tokenizer::Word;
-use datafusion::sql::sqlparser::tokenizer::{
-    Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace,
-};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, checkpoint_before};
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::tokenizer::Word;
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace};
 use std::sync::OnceLock;
 
 /// Maximum number of operators in one expression. Each of them adds a level to the tree, which later passes traverse

@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, AccessExpr, DataType, Expr};
-use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_hyperfunctions::quote_identifier;
+use sqlparser::ast::{self, AccessExpr, DataType, Expr};
+use sqlparser::tokenizer::Span;
 
 use crate::name::{Name, identifier, object_name};
 use crate::tokens::offset_of;

@@ -1,7 +1,7 @@
 //! Forms of PostgreSQL that the parser does not know. An error at one of them names the form, and blames no user.
 
-use datafusion::sql::sqlparser::keywords::Keyword;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::query_spellings::{is_word, words};
 use crate::spellings::{is, keyword};

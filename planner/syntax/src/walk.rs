@@ -3,11 +3,11 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
+use meridian_planner_base::supervision::checkpoint;
+use sqlparser::ast::{
     Expr, GroupByExpr, Ident, ObjectName, OrderBy, OrderByExpr, Query, Select, Statement, TableFactor, ValueWithSpan,
     Visit, VisitMut, Visitor, VisitorMut,
 };
-use meridian_planner_base::supervision::checkpoint;
 
 /// Number of visits between two checkpoints of a walk.
 const CHECKPOINT_STEPS: u32 = 64;

@@ -1,8 +1,8 @@
 //! Calls with the clauses of aggregates. An aggregate belongs to the innermost query whose columns it reads.
 
-use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{GROUPING_ERROR, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
+use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,10 +1,10 @@
 //! The forms that UPDATE, INSERT and MERGE add to their queries: a column's value with a new field or element, and a
 //! value that several columns share.
 
-use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNDEFINED_COLUMN};
+use sqlparser::ast::{self, AccessExpr, Subscript};
 
 use super::Binder;
 use super::containers::{field_at, no_subscripts};

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use datafusion::sql::sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::is_missing;
 use meridian_planner_syntax::calls::{function_name, no_such_function};
@@ -12,6 +11,7 @@ use meridian_planner_syntax::output_names::HIDDEN;
 use meridian_planner_syntax::spellings::VARIADIC;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
 use super::errors::{foreign_syntax, syntax};
 use super::literals::{literal, null};

@@ -1,6 +1,6 @@
 //! CASE, COALESCE, GREATEST, LEAST and NULLIF.
 
-use datafusion::sql::sqlparser::ast;
+use sqlparser::ast;
 
 use super::Binder;
 use super::errors::syntax;

@@ -1,9 +1,9 @@
 //! AND, OR, IS, BETWEEN, IN and LIKE.
 
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
+use sqlparser::ast::{self, BinaryOperator};
 
 use super::Binder;
 use super::operators::{and, are_rows, compared_as, not, or};

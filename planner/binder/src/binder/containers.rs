@@ -1,11 +1,11 @@
 //! Arrays and rows: their constructors, subscripts and fields.
 
-use datafusion::sql::sqlparser::ast::{self, AccessExpr, Subscript};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
+use sqlparser::ast::{self, AccessExpr, Subscript};
 
 use meridian_planner_syntax::statements::assignments::{as_assignment, as_once};
 

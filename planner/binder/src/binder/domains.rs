@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::columns::user_type;
@@ -11,6 +10,7 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::object::Domain;
 use meridian_proto::types::ARRAY_OID_BIT;
+use sqlparser::ast;
 
 use super::{Binder, Clause, Given, Parameters, Purpose};
 use crate::Result;

@@ -1,9 +1,9 @@
 //! Errors in PostgreSQL's words, and the places in the text that they point at.
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_planner_base::error::{Place, SqlError};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
 
 use crate::tree::Expr;
 use crate::types::Type;

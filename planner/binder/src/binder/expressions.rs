@@ -1,10 +1,10 @@
 //! Sends each form of expression to the module that binds it.
 
-use datafusion::sql::sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Syntax};
 use meridian_pgtypes::Shifting;
 use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_proto::SqlType;
+use sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Syntax};
 
 use super::Binder;
 use super::clause::Clause;

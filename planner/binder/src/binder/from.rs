@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, TableFactor};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
 use meridian_planner_syntax::spellings::{NO_CTE, is_only};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
+use sqlparser::ast::{self, TableFactor};
 
 use super::clause::Clause;
 use super::errors::{foreign_syntax, place_of_name};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{identifier, object_name};
 use meridian_planner_syntax::trees::parse_query_text;
+use sqlparser::ast;
 
 use super::Binder;
 use super::clause::Clause;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use datafusion::sql::sqlparser::ast::{self, GroupByExpr};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::query_spellings::DISTINCT_SETS;
 use meridian_proto::sqlstate::{GROUPING_ERROR, PROGRAM_LIMIT_EXCEEDED, STATEMENT_TOO_COMPLEX, WINDOWING_ERROR};
+use sqlparser::ast::{self, GroupByExpr};
 
 use super::Binder;
 use super::clause::Clause;

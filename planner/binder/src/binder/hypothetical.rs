@@ -3,11 +3,11 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::calls::{function_name, no_such_function};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::walk::visit_expressions_mut;
+use sqlparser::ast;
 
 use super::Binder;
 use super::calls::named;

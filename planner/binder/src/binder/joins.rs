@@ -1,10 +1,10 @@
 //! Joins, and the columns that USING and NATURAL merge.
 
-use datafusion::sql::sqlparser::ast::{self, JoinConstraint, JoinOperator};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::spellings::USING_ALIAS;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DUPLICATE_COLUMN, UNDEFINED_COLUMN};
+use sqlparser::ast::{self, JoinConstraint, JoinOperator};
 
 use super::Binder;
 use super::clause::Clause;

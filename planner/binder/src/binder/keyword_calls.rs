@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::needs_type;
 use meridian_planner_syntax::types::kept_digits;
 use meridian_proto::modifier::Modifier;
+use sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
 
 use super::Binder;
 use super::calls::named;

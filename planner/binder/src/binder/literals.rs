@@ -1,7 +1,6 @@
 //! Literals and parameters. A quoted literal is read once, as the type that its context gives it.
 
 use datafusion::common::ScalarValue;
-use datafusion::sql::sqlparser::ast::{self, Value};
 use meridian_hyperfunctions::numerics::narrowed;
 use meridian_pgtypes::{Shifting, with_fields};
 use meridian_planner_base::catalog_types::CatalogType;
@@ -13,6 +12,7 @@ use meridian_proto::modifier::cut_name;
 use meridian_proto::modifier::{Fields, Modifier};
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, UNDEFINED_PARAMETER};
 use meridian_proto::zone::Zone;
+use sqlparser::ast::{self, Value};
 
 use super::errors::{foreign_syntax, syntax};
 use super::{Binder, Parameter};

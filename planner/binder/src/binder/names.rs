@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::Ident;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
@@ -12,6 +11,7 @@ use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
+use sqlparser::ast::Ident;
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,8 +1,8 @@
 //! Operators, also between rows and with ANY or ALL of an array.
 
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::Binder;
 use super::errors::{before, no_operator, syntax};

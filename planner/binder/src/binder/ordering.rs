@@ -1,9 +1,9 @@
 //! ORDER BY, DISTINCT and LIMIT, and the names and numbers by which clauses refer to the select list.
 
-use datafusion::sql::sqlparser::ast::{self, LimitClause, OrderByKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE};
+use sqlparser::ast::{self, LimitClause, OrderByKind};
 
 use super::Binder;
 use super::clause::Clause;

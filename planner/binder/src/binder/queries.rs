@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, SetExpr};
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast::{self, SetExpr};
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,10 +1,10 @@
 //! The levels of a statement, and the relations and columns that each one shows.
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_syntax::name::identifier;
 use meridian_proto::sqlstate::{DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE};
+use sqlparser::ast;
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,10 +1,10 @@
 //! The clauses of a SELECT up to ORDER BY, and VALUES.
 
-use datafusion::sql::sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind as Qualified};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::output_names::column_name;
+use sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind as Qualified};
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,6 +1,6 @@
 //! UNION, INTERSECT and EXCEPT. A chain of one operator is one operation, so that its length adds no depth.
 
-use datafusion::sql::sqlparser::ast::{SetExpr, SetOperator, SetQuantifier};
+use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier};
 
 use super::Binder;
 use super::coerce::common_field;

@@ -1,8 +1,8 @@
 //! The direction of a sort key, and the place of its NULLs.
 
-use datafusion::sql::sqlparser::ast::{self, OrderBySort};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
+use sqlparser::ast::{self, OrderBySort};
 
 use crate::Result;
 use crate::tree::Order;

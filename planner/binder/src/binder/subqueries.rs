@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::{Place, SqlError};
+use sqlparser::ast;
 
 use super::Binder;
 use super::clause::Clause;

@@ -1,11 +1,11 @@
 //! The types that casts name.
 
-use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::missing_type;
 use meridian_planner_syntax::name::object_name;
 use meridian_planner_syntax::types::{modifier, sql_type};
+use sqlparser::ast::{ArrayElemTypeDef, DataType};
 
 use super::Binder;
 use super::errors::place_of_name;

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use datafusion::sql::sqlparser::ast;
+use sqlparser::ast;
 
 use crate::types::DomainType;
 use crate::types::Type;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow::datatypes::Field;
-use datafusion::sql::sqlparser::ast;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
@@ -26,6 +25,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
 use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
+use sqlparser::ast;
 
 use super::callee::{Callee, Candidate, Declared, no_routine};
 use super::datum::{Fields, Type};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_syntax::tokens::{offset_of, tokenize};
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
+use sqlparser::tokenizer::Token;
 
 use super::enums::{array_row, composites, layout};
 use super::expressions::Spelling;

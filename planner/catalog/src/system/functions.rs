@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::ScalarUDF;
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -12,6 +11,7 @@ use meridian_planner_syntax::tokens::{Cursor, tokenize};
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{RoleId, TableId};
+use sqlparser::tokenizer::Token;
 
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
 use super::call::Parameter::{Flag, Number, Object, Text};

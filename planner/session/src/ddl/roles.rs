@@ -4,7 +4,6 @@
 use std::sync::{Arc, PoisonError};
 
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -30,6 +29,7 @@ use meridian_proto::sqlstate::{
     PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
 use meridian_proto::{RoleId, SqlType, TimeUs};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::done;

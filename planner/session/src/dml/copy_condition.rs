@@ -7,11 +7,11 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, TableReference};
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_proto::catalog::Table;
+use sqlparser::ast;
 
 pub(crate) struct CopyCondition {
     predicate: Arc<dyn PhysicalExpr>,

@@ -10,7 +10,6 @@ use arrow::datatypes::{Int64Type, Schema, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -18,6 +17,7 @@ use meridian_planner_syntax::statement::InsertSource;
 use meridian_planner_syntax::statements::merge::{Merge, SOURCE};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::insert::plan_of_query;

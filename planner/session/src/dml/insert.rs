@@ -6,7 +6,6 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -23,6 +22,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Upsert, learn_types};

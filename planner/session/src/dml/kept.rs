@@ -1,10 +1,10 @@
 //! Cached plans of INSERT, UPDATE and DELETE. The query for the rows is printed, and then found as a client's query is.
 
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 

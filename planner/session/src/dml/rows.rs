@@ -12,7 +12,6 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack, with_elements};
@@ -40,6 +39,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ColumnId, SqlType};
+use sqlparser::ast;
 
 use super::checks::Check;
 use super::copy_condition::{CopyCondition, loose_columns};

@@ -18,7 +18,6 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_client::cluster::twins::Twins;
 use meridian_fragment::TreeWalk;
@@ -41,6 +40,7 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{ColumnId, SqlType};
+use sqlparser::ast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -11,9 +11,9 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast;
 
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;

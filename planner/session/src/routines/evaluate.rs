@@ -8,7 +8,6 @@ use arrow::datatypes::Field;
 use arrow::datatypes::Schema;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::Expr;
-use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::quote_identifier;
@@ -37,6 +36,7 @@ use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, CARDINALITY_VIOLATION, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INTERNAL_ERROR,
     INVALID_TRANSACTION_TERMINATION, NULL_VALUE_NOT_ALLOWED,
 };
+use sqlparser::ast;
 use tracing::debug;
 
 use super::frame::{Frame, Record, Rows, Value};

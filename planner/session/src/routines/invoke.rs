@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arrow::array::{Array, RecordBatch, new_empty_array};
 use arrow::compute::concat;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
@@ -28,6 +27,7 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_STATEMENT, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE,
 };
+use sqlparser::ast;
 
 use super::frame::{Frame, Rows, Value, within};
 use super::interpret::{Flow, Interpreter};

@@ -4,11 +4,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, SetExpr};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::update_delete::parameter_number;
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_planner_syntax::walk::visit_expressions_mut;
+use sqlparser::ast::{self, Expr, SelectItem, SetExpr};
 
 use super::frame::Rows;
 use crate::session::Session;

@@ -2,8 +2,8 @@
 
 use std::ops::{ControlFlow, Range};
 
-use datafusion::sql::sqlparser::ast::{self, Expr, FunctionArg, ObjectName, TableFactor};
-use datafusion::sql::sqlparser::tokenizer::Token;
+use sqlparser::ast::{self, Expr, FunctionArg, ObjectName, TableFactor};
+use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, name};
 use crate::name::{Name, identifier, object_name};

@@ -1,9 +1,9 @@
 //! Parses PL/pgSQL (<https://www.postgresql.org/docs/15/plpgsql.html>).
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+use sqlparser::tokenizer::Token;
 
 use super::conditions::sqlstate_of;
 use super::program::{

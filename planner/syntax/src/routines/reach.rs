@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, ObjectName, Visitor};
+use sqlparser::ast::{self, ObjectName, Visitor};
 
 use super::calls::calls_any;
 use super::program::{Block, Declaration, Iteration, Line, Source, Sql, Step};

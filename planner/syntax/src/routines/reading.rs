@@ -1,8 +1,8 @@
 //! Reads the parts of a statement that are kept as text, and writes names and constants.
 
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::name::Name;
 use crate::tokens::{Cursor, slice};

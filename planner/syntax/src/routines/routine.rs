@@ -1,9 +1,9 @@
 //! The definition of a function or procedure. The catalog stores it as the text that `pg_get_functiondef` shows.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
+use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
 use crate::name::Name;

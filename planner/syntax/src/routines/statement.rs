@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast;
 
 use super::calls::{CallName, arguments_of};
 use super::plpgsql::parse_program;

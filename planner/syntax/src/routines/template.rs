@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{ControlFlow, Range};
 
-use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, SetExpr, TableFactor, TableWithJoins, Visit, Visitor};
-use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::AMBIGUOUS_COLUMN;
+use sqlparser::ast::{self, Expr, SelectItem, SetExpr, TableFactor, TableWithJoins, Visit, Visitor};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use super::program::OnConflict;
 use super::reading::{ahead, spelling};

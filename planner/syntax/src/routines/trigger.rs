@@ -1,8 +1,8 @@
 //! CREATE TRIGGER.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::object::{Trigger, TriggerEvent};
+use sqlparser::tokenizer::Token;
 
 use super::reading::{enclosed, list, name, text_of};
 use super::routine::constant;

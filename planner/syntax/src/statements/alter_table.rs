@@ -1,14 +1,14 @@
 //! Parses ALTER TABLE and CREATE INDEX to actions on one table.
 
-use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
-use datafusion::sql::sqlparser::keywords::Keyword;
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::Token;
 
 use super::columns::{new_column, stored_type, user_type};
 use super::constraints;

@@ -1,9 +1,9 @@
 //! The targets of SET and of INSERT's list of columns. An assignment to a field or an element becomes one to the whole
 //! column, by forms of expressions that no text can have and that the binder knows.
 
-use datafusion::sql::sqlparser::ast::{self, AccessExpr, Expr, Ident};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast::{self, AccessExpr, Expr, Ident};
 
 use crate::name::{Name, identifier};
 use crate::spellings::SUBSCRIPTED;

@@ -1,13 +1,13 @@
 //! CREATE TABLE: converts sqlparser's tree to our columns. Options that are not supported are refused by name, never
 //! ignored.
 
-use datafusion::sql::sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Generated, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_COLUMN, FEATURE_NOT_SUPPORTED, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
+use sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 
 use super::alter_table::NewColumn;
 use super::constraints;

@@ -1,11 +1,11 @@
 //! Parses CREATE and ALTER TYPE for composite types. Their attributes are read as the columns of a table.
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::keywords::Keyword;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::alter_table::{TableAction, alter_table};
 use super::columns::create_table;

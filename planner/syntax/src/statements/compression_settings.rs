@@ -1,11 +1,11 @@
 //! `ALTER TABLE ... SET (timescaledb.compress ...)`. sqlparser knows no dotted options, so the statement is read token
 //! by token. The texts of the options are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use sqlparser::ast;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::alter_table;
 use super::alter_table::{TableAction, TableChange};

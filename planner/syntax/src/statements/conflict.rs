@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
+use sqlparser::ast;
 
 use super::update_delete::{
     ROW_NUMBER, any_expression, has_query, is_default, numbered_items, parameter_number, select,

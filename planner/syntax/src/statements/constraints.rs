@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, ColumnOption, TableConstraint};
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Key, ReferenceAction, Timing};
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast::{self, ColumnOption, TableConstraint};
+use sqlparser::tokenizer::Token;
 
 use super::indexes::{IndexShape, plain_column};
 use crate::name::{Name, identifier, object_name};

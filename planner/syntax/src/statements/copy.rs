@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use sqlparser::ast;
+use sqlparser::tokenizer::Token;
 
 use crate::name::Name;
 use crate::statement::{CopyFrom, CopyTo, Statement};

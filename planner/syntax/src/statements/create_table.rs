@@ -1,10 +1,10 @@
 //! Parses CREATE TABLE in all its forms. sqlparser reads the columns and the query; the clauses around them are read
 //! here.
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::INVALID_TABLE_DEFINITION;
+use sqlparser::ast;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::columns::create_table;
 use super::table_options;

@@ -1,7 +1,7 @@
 //! Reads DECLARE, FETCH, MOVE and CLOSE, the statements for SQL cursors.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::Token;
 
 use crate::parse::parse_query_statement;
 use crate::statement::{Declare, Direction, Query, Statement};

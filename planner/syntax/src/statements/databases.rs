@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use sqlparser::tokenizer::Token;
 
 use super::roles::{RoleStatement, Target, configure, role};
 use crate::statement::Statement;

@@ -1,8 +1,8 @@
 //! Parses CREATE TYPE, COMMENT, and ALTER of views, sequences, types and indexes.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
+use sqlparser::tokenizer::Token;
 
 use super::composites::{attribute_changes, attributes};
 use super::domains::domain_change;

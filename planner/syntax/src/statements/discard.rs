@@ -1,7 +1,7 @@
 //! DISCARD and UNLISTEN, with which pools reset a session.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::Token;
 
 use crate::statement::Statement;
 use crate::tokens::Cursor;

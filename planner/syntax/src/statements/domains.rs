@@ -1,11 +1,11 @@
 //! Parses CREATE and ALTER DOMAIN. A domain is defined and changed as a column is, so the rest of each statement is
 //! read as that of a table with one column.
 
-use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::object::Domain;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast;
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use super::alter_table::{TableAction, alter_table};
 use super::columns::create_table;

@@ -1,7 +1,7 @@
 //! CREATE and DROP EXTENSION.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::Token;
 
 use crate::statement::Statement;
 use crate::tokens::Cursor;

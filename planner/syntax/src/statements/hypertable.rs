@@ -3,16 +3,16 @@
 //! positional or named, in the classic form or in the one with `by_range` and `by_hash`. The calls are found in a
 //! SELECT before anything is planned.
 
-use datafusion::sql::sqlparser::ast::{
-    self, CastKind, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr, TableFactor,
-    Value,
-};
 use meridian_pgtypes::parse_interval;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{
     DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_FUNCTION,
 };
 use meridian_proto::time::US_PER_DAY;
+use sqlparser::ast::{
+    self, CastKind, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr, TableFactor,
+    Value,
+};
 
 use super::constraints::columns_in;
 use crate::name::Name;

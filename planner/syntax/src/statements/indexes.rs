@@ -1,7 +1,7 @@
 //! The text in which the catalog keeps an index that is not unique: all of CREATE INDEX that follows USING.
 
-use datafusion::sql::sqlparser::ast;
 use meridian_hyperfunctions::quote_identifier;
+use sqlparser::ast;
 
 use crate::name::identifier;
 use crate::tokens::tokenize;

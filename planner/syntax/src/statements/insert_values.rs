@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
-use datafusion::sql::sqlparser::ast::{self, UnaryOperator, Value};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast::{self, UnaryOperator, Value};
 
 use super::update_delete::{has_query, is_default, parameter_number};
 use crate::trees::parse_expression;

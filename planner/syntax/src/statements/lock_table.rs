@@ -1,8 +1,8 @@
 //! LOCK TABLE.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::table_lock::LockMode;
+use sqlparser::tokenizer::Token;
 
 use crate::name::Name;
 use crate::statement::{LockTables, Statement};

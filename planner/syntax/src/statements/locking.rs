@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
+use sqlparser::ast;
 
 use super::returning::factors;
 use super::update_delete::{Target, numbered_items};

@@ -1,10 +1,10 @@
 //! MERGE. It becomes one UPDATE, DELETE or INSERT for each WHEN clause, each of which evaluates the source and the
 //! conditions anew. A statement in which these are volatile runs in another form, [`Decided`].
 
-use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
-use datafusion::sql::sqlparser::ast::{self, Expr};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast::helpers::attached_token::AttachedToken;
+use sqlparser::ast::{self, Expr};
 
 use super::assignments::{Assignments, Destination, as_tuple, assignments, is_default, once, whole_columns};
 use super::returning::shown_name;

@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
+use sqlparser::ast;
 
 use super::update_delete::{Target, any_expression, has_query, select, value_name};
 use crate::name::identifier;

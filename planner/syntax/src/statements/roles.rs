@@ -1,9 +1,9 @@
 //! CREATE, ALTER and DROP ROLE, GRANT and REVOKE, owners and default privileges.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
+use sqlparser::tokenizer::Token;
 
 use crate::name::Name;
 use crate::parse::{parameter_name, set};

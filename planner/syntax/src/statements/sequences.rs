@@ -1,11 +1,11 @@
 //! Parses sequences in statements and column definitions.
 
-use datafusion::sql::sqlparser::ast::{self, DataType, SequenceOptions};
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::object::Sequence;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
+use sqlparser::ast::{self, DataType, SequenceOptions};
+use sqlparser::tokenizer::Token;
 
 use crate::current_database::check_database;
 use crate::name::Name;

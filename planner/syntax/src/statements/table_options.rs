@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
@@ -11,6 +10,7 @@ use meridian_proto::catalog::{Dimension, Division, Table};
 use meridian_proto::compression::OrderBy;
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_proto::time::US_PER_DAY;
+use sqlparser::tokenizer::Token;
 
 use super::compression_settings::{Definition, boolean, column_list, definitions, invalid, usual_name, value};
 use crate::tokens::Cursor;

@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::tokens::Cursor;
 

@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::HIDDEN_PREFIX;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast;
 
 use super::assignments::assignments;
 pub use super::assignments::is_default;

@@ -1,8 +1,8 @@
 //! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so these statements have
 //! no options.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_planner_base::error::SqlError;
+use sqlparser::tokenizer::Token;
 
 use crate::name::Name;
 use crate::statement::Statement;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
@@ -28,6 +27,7 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TABLE_DEFINITION
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::create_table::{columns_for, defined};

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
@@ -19,6 +18,7 @@ use meridian_proto::continuous::{Progress, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
 use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts, wire};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::difference::Written;

@@ -9,7 +9,6 @@ use datafusion::common::{DFSchema, TableReference};
 use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
@@ -26,6 +25,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
+use sqlparser::ast;
 
 use super::ConstraintChecker;
 use crate::ddl::constraints::keys_of;
