@@ -28,9 +28,12 @@ pub struct Release {
 impl ClusterVersion {
     /// The version of a catalog that 0.1.0 has left. Its first leader raises it.
     pub const NONE: Self = Self(0);
+    /// The version of 0.2.0.
     pub const FIRST: Self = Self(1);
+    /// The version of 0.3.0.
+    pub const SECOND: Self = Self(2);
     /// Raise this in the first release that writes anything which the last release cannot read.
-    pub const CURRENT: Self = Self::FIRST;
+    pub const CURRENT: Self = Self::SECOND;
     pub const NEXT: Self = Self(Self::CURRENT.0 + 1);
 
     /// The version in the setting [`CLUSTER_VERSION`].
