@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::AsArray;
-use arrow::datatypes::{Float64Type, Int64Type};
+use arrow::datatypes::{DataType, Float64Type, Int64Type};
+use datafusion::functions_aggregate::all_default_aggregate_functions;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::prelude::{DataFrame, Expr, SessionConfig, SessionContext, cast, col, lit};
 use futures::TryStreamExt;
 use meridian_client::cluster::{PlanObject, ScanPart};
 use meridian_datanode::{DataNode, DataNodeError};
@@ -70,7 +72,13 @@ async fn several_chunks_are_one_leaf_and_fragments_run_on_the_shard() {
     let rows = lab.rows(&table, &chunks).await;
     assert_eq!(rows.len(), 40_000);
 
-    let plan = plan("select count(*), sum(v) from t where time < '1970-01-02' and host = 'b'", &lab, &table).await;
+    let functions = meridian_hyperfunctions::aggregate_functions();
+    // As in a gateway's session, ours take the place of DataFusion's.
+    let functions: Vec<_> = functions.into_iter().chain(all_default_aggregate_functions()).collect();
+    let call = |name, argument| functions.iter().find(|function| function.name() == name).unwrap().call(vec![argument]);
+    let rows = frame(&lab, &table).filter(col("time").lt(lit("1970-01-02")).and(col("host").eq(lit("b")))).unwrap();
+    let totals = rows.aggregate(vec![], vec![call("count", lit(1_i64)), call("sum", col("v"))]).unwrap();
+    let plan = totals.create_physical_plan().await.unwrap();
     check_allowed(&plan).unwrap();
     let request = lab.scan_request(&chunks, lab.snapshot().await, &plan);
     let (batches, statistics) = lab.scan(request, &plan.schema()).await.unwrap();
@@ -81,16 +89,10 @@ async fn several_chunks_are_one_leaf_and_fragments_run_on_the_shard() {
     lab.stop().await;
 }
 
-/// What DataFusion plans over a leaf of the table.
-async fn plan(sql: &str, lab: &Lab, table: &meridian_proto::catalog::Table) -> Arc<dyn ExecutionPlan> {
-    use datafusion::prelude::{SessionConfig, SessionContext};
+/// The rows of a leaf of the table, for DataFusion to plan over.
+fn frame(lab: &Lab, table: &meridian_proto::catalog::Table) -> DataFrame {
     let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
-    // As a gateway's session does: some take the place of DataFusion's.
-    for function in meridian_hyperfunctions::aggregate_functions() {
-        context.register_udaf(function.as_ref().clone());
-    }
-    context.register_table("t", Arc::new(LeafTable(lab.leaf(table)))).unwrap();
-    context.sql(sql).await.unwrap().create_physical_plan().await.unwrap()
+    context.read_table(Arc::new(LeafTable(lab.leaf(table)))).unwrap()
 }
 
 #[derive(Debug)]
@@ -232,15 +234,15 @@ async fn an_error_of_a_row_is_the_statements_error() {
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     lab.write(lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await).await.unwrap();
-    let check = async |sql: &str, sqlstate: &str| {
-        let plan = plan(sql, &lab, &table).await;
+    let check = async |value: Expr, sqlstate: &str| {
+        let plan = frame(&lab, &table).select([value.clone()]).unwrap().create_physical_plan().await.unwrap();
         let request = lab.scan_request(&[chunk], lab.snapshot().await, &plan);
         let refusal = lab.scan(request, &plan.schema()).await.unwrap_err();
         assert_eq!(refusal.sqlstate(), sqlstate, "{refusal}");
     };
-    check("select 1 / (cast(v as int) - 1) from t", "22012").await;
-    check("select cast(host as int) from t", "22P02").await;
-    check("select cast(v as bigint) * 9223372036854775807 from t", "22003").await;
+    check(lit(1) / (cast(col("v"), DataType::Int32) - lit(1)), "22012").await;
+    check(cast(col("host"), DataType::Int32), "22P02").await;
+    check(cast(col("v"), DataType::Int64) * lit(i64::MAX), "22003").await;
     lab.stop().await;
 }
 

@@ -1,7 +1,7 @@
-//! Fragments that are planned from SQL, encoded, decoded and run return the same rows as DataFusion alone. Unknown
+//! Fragments that are planned, encoded, decoded and run return the same rows as DataFusion alone. Unknown
 //! operators and damaged bytes are refused.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{
     Array, ArrayRef, AsArray, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
@@ -12,14 +12,17 @@ use arrow::util::pretty::pretty_format_batches;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, assert_contains};
 use datafusion::datasource::MemTable;
+use datafusion::execution::FunctionRegistry;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::execution::runtime_env::RuntimeEnv;
-use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::functions_window::expr_fn::lag;
+use datafusion::logical_expr::expr::NullTreatment;
+use datafusion::logical_expr::{Expr, ExprFunctionExt, JoinType, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, collect, displayable};
-use datafusion::prelude::{SessionConfig, SessionContext, col};
+use datafusion::prelude::{DataFrame, SessionConfig, SessionContext, col, lit, when};
 use datafusion::scalar::ScalarValue;
 use futures::executor::block_on;
 use meridian_fragment::{
@@ -96,8 +99,8 @@ fn batches() -> Vec<RecordBatch> {
     vec![batch(0, 500), batch(500, 1), batch(501, 300)]
 }
 
-fn context(partitions: usize) -> SessionContext {
-    let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(partitions));
+static CONTEXT: LazyLock<SessionContext> = LazyLock::new(|| {
+    let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
     // Registers the functions as a gateway's session does. Some replace DataFusion's.
     meridian_hyperfunctions::scalar_functions()
         .iter()
@@ -106,19 +109,39 @@ fn context(partitions: usize) -> SessionContext {
         context.register_udaf(function.as_ref().clone());
     }
     context
+});
+
+fn table() -> DataFrame {
+    CONTEXT.read_table(Arc::new(LeafTable(schema()))).unwrap()
 }
 
-fn plan(sql: &str) -> Arc<dyn ExecutionPlan> {
-    let context = context(1);
-    context.register_table("t", Arc::new(LeafTable(schema()))).unwrap();
-    block_on(async { context.sql(sql).await.unwrap().create_physical_plan().await.unwrap() })
+fn filtered(condition: Expr) -> DataFrame {
+    table().filter(condition).unwrap()
 }
 
-fn expected(sql: &str) -> String {
-    let context = context(1);
-    context.register_table("t", Arc::new(MemTable::try_new(schema(), vec![batches()]).unwrap())).unwrap();
-    let rows = block_on(async { context.sql(sql).await.unwrap().collect().await.unwrap() });
-    pretty_format_batches(&rows).unwrap().to_string()
+fn plan(query: Result<DataFrame>) -> Arc<dyn ExecutionPlan> {
+    block_on(query.unwrap().create_physical_plan()).unwrap()
+}
+
+fn call<const N: usize>(function: &str, arguments: [Expr; N]) -> Expr {
+    CONTEXT.udf(function).unwrap().call(arguments.to_vec())
+}
+
+/// An aggregate of the columns that `columns` lists with spaces between them.
+fn agg(function: &str, columns: &str) -> Expr {
+    CONTEXT.udaf(function).unwrap().call(columns.split(' ').map(col).collect())
+}
+
+fn count_rows() -> Expr {
+    CONTEXT.udaf("count").unwrap().call(vec![lit(1_i64)])
+}
+
+fn bucket(width: &str) -> Expr {
+    call("time_bucket", [lit(width), col("time")])
+}
+
+fn by_host(rows: DataFrame, aggregate: Expr) -> Result<DataFrame> {
+    rows.aggregate(vec![col("host")], vec![aggregate])
 }
 
 fn run(plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
@@ -126,36 +149,61 @@ fn run(plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
     block_on(collect(plan, meridian_fragment::task_context(source, Arc::new(RuntimeEnv::default()), 8192)))
 }
 
-/// Checks that the fragment of a statement returns the statement's rows after encoding and decoding.
-fn check(sql: &str) -> Arc<dyn ExecutionPlan> {
-    let plan = plan(sql);
+/// Checks that the fragment of a query returns the query's rows after encoding and decoding.
+#[track_caller]
+fn check(query: fn(DataFrame) -> Result<DataFrame>) -> Arc<dyn ExecutionPlan> {
+    let plan = plan(query(table()));
     let decoded = decode(&encode(&plan).unwrap()).unwrap();
     let show = |plan: &Arc<dyn ExecutionPlan>| displayable(plan.as_ref()).indent(false).to_string();
     assert_eq!(show(&decoded), show(&plan));
     let rows = run(Arc::clone(&decoded)).unwrap();
-    assert_eq!(pretty_format_batches(&rows).unwrap().to_string(), expected(sql), "{sql}");
+    let in_memory = CONTEXT.read_table(Arc::new(MemTable::try_new(schema(), vec![batches()]).unwrap()));
+    let expected = block_on(in_memory.and_then(query).unwrap().collect()).unwrap();
+    assert_eq!(
+        pretty_format_batches(&rows).unwrap().to_string(),
+        pretty_format_batches(&expected).unwrap().to_string()
+    );
     decoded
 }
 
 #[test]
 fn statements_give_the_same_rows_over_the_wire() {
-    check("select * from t");
-    check("select v, time from t where v > 50 and host = 'host_1'");
-    check("select n * 2 as twice, upper(host) as host from t where host in ('host_1', 'host_2', 'host_3', 'host_4')");
-    check("select count(*), sum(v), avg(n), min(time), max(time) from t");
-    check(
-        "select host, date_bin(interval '1 hour', time, '2001-01-01') as hour, avg(v) from t group by 1, 2 order by 1, 2",
-    );
-    check("select host, count(distinct v), stddev(v) from t group by host order by host");
-    check("select * from t order by v desc nulls last, time limit 10");
-    check("select * from t where n >= 490 limit 20");
-    check("select case when v is null then -1 else v end as v from t where not (host like 'host_1%') limit 7 offset 3");
-    check("select array_agg(n order by n) from t where n between 5 and 9");
+    check(Ok);
+    check(|t| t.filter(col("v").gt(lit(50)).and(col("host").eq(lit("host_1"))))?.select_columns(&["v", "time"]));
+    check(|t| {
+        let hosts = (1..=4).map(|number| lit(format!("host_{number}"))).collect();
+        t.filter(col("host").in_list(hosts, false))?.select([col("n") * lit(2), call("upper", [col("host")])])
+    });
+    check(|t| {
+        t.aggregate(
+            vec![],
+            vec![count_rows(), agg("sum", "v"), agg("avg", "n"), agg("min", "time"), agg("max", "time")],
+        )
+    });
+    check(|t| {
+        let width = lit(ScalarValue::new_interval_mdn(0, 0, 3_600_000_000_000));
+        let hour = call("date_bin", [width, col("time"), lit("2001-01-01")]).alias("hour");
+        t.aggregate(vec![col("host"), hour], vec![agg("avg", "v")])?.sort_by(vec![col("host"), col("hour")])
+    });
+    check(|t| {
+        let aggregates = vec![agg("count", "v").distinct().build()?, agg("stddev", "v")];
+        t.aggregate(vec![col("host")], aggregates)?.sort_by(vec![col("host")])
+    });
+    check(|t| t.sort(vec![col("v").sort(false, false), col("time").sort(true, false)])?.limit(0, Some(10)));
+    check(|t| t.filter(col("n").gt_eq(lit(490)))?.limit(0, Some(20)));
+    check(|t| {
+        let value = when(col("v").is_null(), lit(-1)).otherwise(col("v"))?;
+        t.filter(!col("host").like(lit("host_1%")))?.select([value])?.limit(3, Some(7))
+    });
+    check(|t| {
+        let list = agg("array_agg", "n").order_by(vec![col("n").sort(true, false)]).build()?;
+        t.filter(col("n").between(lit(5), lit(9)))?.aggregate(vec![], vec![list])
+    });
 }
 
 #[test]
 fn a_leaf_is_shown_with_its_columns_and_bounds() {
-    let decoded = check("select v from t where n >= 5 and n < 9");
+    let decoded = check(|t| t.filter(col("n").gt_eq(lit(5)).and(col("n").lt(lit(9))))?.select_columns(&["v"]));
     let shown = displayable(decoded.as_ref()).indent(false).to_string();
     assert_contains!(shown, "ChunkScan: table=16384, columns=[v, n], bounds=[n >= 5, n <= 8]");
     let leaf = leaf_of(&decoded).unwrap();
@@ -164,8 +212,8 @@ fn a_leaf_is_shown_with_its_columns_and_bounds() {
 }
 
 /// The uppermost aggregate of a statement.
-fn aggregate_of(sql: &str) -> Arc<dyn ExecutionPlan> {
-    let mut node = plan(sql);
+fn aggregate_of(query: Result<DataFrame>) -> Arc<dyn ExecutionPlan> {
+    let mut node = plan(query);
     while !node.is::<AggregateExec>() {
         let child = Arc::clone(node.children()[0]);
         node = child;
@@ -174,8 +222,8 @@ fn aggregate_of(sql: &str) -> Arc<dyn ExecutionPlan> {
 }
 
 /// The partial aggregate of a statement.
-fn partial_of(sql: &str) -> Arc<dyn ExecutionPlan> {
-    let whole = aggregate_of(sql);
+fn partial_of(query: Result<DataFrame>) -> Arc<dyn ExecutionPlan> {
+    let whole = aggregate_of(query);
     let aggregate = whole.downcast_ref::<AggregateExec>().unwrap();
     let partial = AggregateExec::try_new(
         AggregateMode::Partial,
@@ -207,8 +255,8 @@ impl ChunkSource for Metadata {
 
 #[test]
 fn metadata_adds_to_what_is_read() {
-    let sql = "select count(*), count(v), min(n), max(n) from t";
-    let partial = partial_of(sql);
+    let query = table().aggregate(vec![], vec![count_rows(), agg("count", "v"), agg("min", "n"), agg("max", "n")]);
+    let partial = partial_of(query);
     let chosen = choose_leaf(&partial, &SeriesOrder::default()).unwrap().unwrap();
     let facts = vec![Fact::Rows, Fact::Count(2), Fact::Min(3), Fact::Max(3)];
     assert_eq!(*leaf_of(&chosen).unwrap().want(), Want::Facts(facts));
@@ -246,10 +294,11 @@ impl ChunkSource for Added {
 
 #[test]
 fn groups_of_a_leaf_come_behind_those_that_are_read() {
-    let sql = "select time_bucket('1 hour', time), host, count(*), avg(v), max(v) from t \
-               where host like 'host%' and time >= '1970-01-01T00:00:00Z' group by 1, 2";
+    let rows = filtered(col("host").like(lit("host%")).and(col("time").gt_eq(lit("1970-01-01T00:00:00Z"))));
+    let query =
+        rows.aggregate(vec![bucket("1 hour"), col("host")], vec![count_rows(), agg("avg", "v"), agg("max", "v")]);
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let chosen = choose_leaf(&partial_of(sql), &order).unwrap().unwrap();
+    let chosen = choose_leaf(&partial_of(query), &order).unwrap().unwrap();
     let Want::Buckets(buckets) = leaf_of(&chosen).unwrap().want() else { panic!("{chosen:?}") };
     assert_eq!((buckets.key.as_slice(), buckets.time), (&[1][..], 0));
     let hour = 3_600_000_000;
@@ -276,79 +325,84 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
 #[test]
 fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let is_chosen = |sql: &str| match choose_leaf(&partial_of(sql), &order).unwrap() {
+    let is_chosen = |query: Result<DataFrame>| match choose_leaf(&partial_of(query), &order).unwrap() {
         Some(plan) => matches!(leaf_of(&plan).unwrap().want(), Want::Buckets(_)),
         None => false,
     };
-    let day = "time_bucket('1 day', time)";
-    assert!(is_chosen(&format!("select {day}, sum(v), min(n), last(v, time) from t group by 1")));
+    let average = || agg("avg", "v");
+    let average_by = |keys| table().aggregate(keys, vec![average()]);
+    let is_early = || col("time").lt(lit("1970-01-02T00:00:00Z"));
     assert!(is_chosen(
-        "select host, avg(v) from t where time < '1970-01-02T00:00:00Z' and host in ('a', 'b') group by host"
+        table().aggregate(vec![bucket("1 day")], vec![agg("sum", "v"), agg("min", "n"), agg("last", "v time")])
     ));
-    assert!(is_chosen("select avg(v) from t where host = 'host_3'"));
-    assert!(is_chosen("select time_bucket('1 month', time), avg(v) from t group by 1"));
-    for sql in [
-        "select n, avg(v) from t group by n",
-        "select host, avg(v) from t where v > 5 group by host",
-        "select host, avg(v) from t where n > 5 group by host",
-        "select host, sum(n) from t group by host",
-        "select host, avg(distinct v) from t group by host",
-        "select host, avg(v) filter (where n > 3) from t group by host",
-        "select host, last(v, n) from t group by host",
-        "select time_bucket('1 day', time, 'Europe/Berlin'), avg(v) from t group by 1",
-        "select time_bucket('1 day', time), time_bucket('1 hour', time), avg(v) from t group by 1, 2",
-        "select host, avg(v) from t where host = 'a' or time < '1970-01-02T00:00:00Z' group by host",
-    ] {
-        assert!(!is_chosen(sql), "{sql}");
-    }
+    assert!(is_chosen(by_host(
+        filtered(is_early().and(col("host").in_list(vec![lit("a"), lit("b")], false))),
+        average()
+    )));
+    assert!(is_chosen(filtered(col("host").eq(lit("host_3"))).aggregate(vec![], vec![average()])));
+    assert!(is_chosen(average_by(vec![bucket("1 month")])));
+
+    assert!(!is_chosen(average_by(vec![col("n")])));
+    assert!(!is_chosen(by_host(filtered(col("v").gt(lit(5))), average())));
+    assert!(!is_chosen(by_host(filtered(col("n").gt(lit(5))), average())));
+    assert!(!is_chosen(by_host(table(), agg("sum", "n"))));
+    assert!(!is_chosen(by_host(table(), average().distinct().build().unwrap())));
+    assert!(!is_chosen(by_host(table(), average().filter(col("n").gt(lit(3))).build().unwrap())));
+    assert!(!is_chosen(by_host(table(), agg("last", "v n"))));
+    assert!(!is_chosen(average_by(vec![call("time_bucket", [lit("1 day"), col("time"), lit("Europe/Berlin")])])));
+    assert!(!is_chosen(average_by(vec![bucket("1 day"), bucket("1 hour")])));
+    assert!(!is_chosen(by_host(filtered(col("host").eq(lit("a")).or(is_early())), average())));
 }
 
 #[test]
 fn a_leaf_of_series_travels_and_is_shown() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let chosen = |sql: &str| choose_leaf(&aggregate_of(sql), &order).unwrap();
-    let shown = |sql: &str| {
-        let plan = chosen(sql).unwrap_or_else(|| panic!("{sql}"));
+    let chosen = |query: Result<DataFrame>| choose_leaf(&aggregate_of(query), &order).unwrap();
+    let shown = |query: Result<DataFrame>| {
+        let plan = chosen(query).unwrap();
         let decoded = decode(&encode(&plan).unwrap()).unwrap();
         assert_eq!(leaf_of(&decoded).unwrap().want(), leaf_of(&plan).unwrap().want());
         displayable(decoded.as_ref()).indent(false).to_string()
     };
-    assert_contains!(shown("select distinct host from t"), "SkipScan: table=16384, columns=[host], key=[host]");
-    assert_contains!(shown("select host, last(v, time) from t group by host"), "LastPointScan: table=16384");
-    assert_contains!(shown("select host, min(time) from t where n > 5 group by host"), "bounds=[n >= 6]");
-    assert!(chosen("select host, last(v, n) from t group by host").is_none());
-    assert!(chosen("select distinct v from t").is_none());
-    assert!(chosen("select host, max(time) from t where v > 5 group by host").is_none());
-    assert!(chosen("select host, max(time) from t where random() > 0.5 group by host").is_none());
+    assert_contains!(
+        shown(table().aggregate(vec![col("host")], vec![])),
+        "SkipScan: table=16384, columns=[host], key=[host]"
+    );
+    assert_contains!(shown(by_host(table(), agg("last", "v time"))), "LastPointScan: table=16384");
+    assert_contains!(shown(by_host(filtered(col("n").gt(lit(5))), agg("min", "time"))), "bounds=[n >= 6]");
+    assert!(chosen(by_host(table(), agg("last", "v n"))).is_none());
+    assert!(chosen(table().aggregate(vec![col("v")], vec![])).is_none());
+    assert!(chosen(by_host(filtered(col("v").gt(lit(5))), agg("max", "time"))).is_none());
+    assert!(chosen(by_host(filtered(call("random", []).gt(lit(0.5))), agg("max", "time"))).is_none());
 }
 
 #[test]
 fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
     let order = SeriesOrder { segment_by: vec![1], flushed_by: vec![1], time: Some(0) };
-    let sql = "select host, median(v), stddev(v) from t group by host";
-    let chosen = choose_leaf(&partial_of(sql), &order).unwrap().unwrap();
+    let medians = || table().aggregate(vec![col("host")], vec![agg("median", "v"), agg("stddev", "v")]);
+    let chosen = choose_leaf(&partial_of(medians()), &order).unwrap().unwrap();
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     let shown = displayable(decoded.as_ref()).indent(false).to_string();
     assert_contains!(&shown, "group_clustering_mode=Full");
     assert_contains!(&shown, "MergeScan: table=16384, columns=[host, v], order=[host ASC NULLS LAST]");
-    for sql in [
-        "select n, median(v) from t group by n",
-        "select host, n, median(v) from t group by host, n",
-        "select upper(host), median(v) from t group by 1",
-        "select median(v) from t where host = 'host_1' group by host",
-        "select host, stddev(v) from t group by host",
+    for query in [
+        table().aggregate(vec![col("n")], vec![agg("median", "v")]),
+        table().aggregate(vec![col("host"), col("n")], vec![agg("median", "v")]),
+        table().aggregate(vec![call("upper", [col("host")])], vec![agg("median", "v")]),
+        by_host(filtered(col("host").eq(lit("host_1"))), agg("median", "v")),
+        by_host(table(), agg("stddev", "v")),
     ] {
-        let chosen = choose_leaf(&partial_of(sql), &order).unwrap();
-        assert!(chosen.is_none_or(|plan| !matches!(leaf_of(&plan).unwrap().want(), Want::Sorted(_))), "{sql}");
+        let chosen = choose_leaf(&partial_of(query), &order).unwrap();
+        assert!(chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().want(), Want::Sorted(_))), "{chosen:?}");
     }
     // Some segments are not sorted by hosts.
     let mixed = SeriesOrder { flushed_by: vec![], ..order };
-    assert!(choose_leaf(&partial_of(sql), &mixed).unwrap().is_none());
+    assert!(choose_leaf(&partial_of(medians()), &mixed).unwrap().is_none());
 }
 
 #[test]
 fn fields_remember_their_sql_type() {
-    let decoded = decode(&encode(&plan("select host, time from t")).unwrap()).unwrap();
+    let decoded = decode(&encode(&plan(table().select_columns(&["host", "time"]))).unwrap()).unwrap();
     let leaf = leaf_of(&decoded).unwrap();
     // The leaf has the columns in the table's order, the operators above it have them in the statement's.
     for schema in [leaf.schema(), decoded.schema()] {
@@ -359,7 +413,7 @@ fn fields_remember_their_sql_type() {
 
 #[test]
 fn arithmetic_fails_on_overflow() {
-    let decoded = decode(&encode(&plan("select n + 1 + 9223372036854775807 from t")).unwrap()).unwrap();
+    let decoded = decode(&encode(&plan(table().select([col("n") + lit(1) + lit(i64::MAX)]))).unwrap()).unwrap();
     assert_contains!(run(decoded).unwrap_err().to_string(), "verflow");
 }
 
@@ -369,19 +423,19 @@ fn a_foreign_operator_is_refused_by_name() {
         assert_contains!(check_allowed(plan).unwrap_err().to_string(), name);
         assert_contains!(encode(plan).unwrap_err().to_string(), name);
     };
-    let coalesce: Arc<dyn ExecutionPlan> = Arc::new(CoalescePartitionsExec::new(plan("select * from t")));
+    let coalesce: Arc<dyn ExecutionPlan> = Arc::new(CoalescePartitionsExec::new(plan(Ok(table()))));
     assert!(!is_pushable(coalesce.as_ref()));
     refused(&coalesce, "CoalescePartitionsExec");
-    refused(&plan("select a.n from t a join t b on a.n = b.n"), "HashJoin");
-    refused(&plan("select lag(n) ignore nulls over (order by n) from t"), "WindowAgg");
+    refused(&plan(table().join(table().alias("other").unwrap(), JoinType::Inner, &["n"], &["n"], None)), "HashJoin");
+    let previous = lag(col("n"), None, None).order_by(vec![col("n").sort(true, false)]);
+    let previous = previous.null_treatment(NullTreatment::IgnoreNulls).build().unwrap();
+    refused(&plan(table().window(vec![previous])), "WindowAgg");
 }
 
 #[test]
 fn foreign_bytes_are_refused_by_name() {
-    let foreign = block_on(async {
-        let context = context(1);
-        context.sql("select 1 as one union all select 2").await.unwrap().create_physical_plan().await.unwrap()
-    });
+    let row = |value: i64| CONTEXT.read_empty().unwrap().select([lit(value).alias("value")]).unwrap();
+    let foreign = plan(row(1).union(row(2)));
     let bytes = datafusion_proto::bytes::physical_plan_to_bytes(foreign).unwrap();
     assert_contains!(decode(&bytes).unwrap_err().to_string(), "Union");
 }
@@ -396,50 +450,42 @@ fn an_unknown_function_is_refused_by_name() {
         Volatility::Immutable,
         Arc::new(|args: &[ColumnarValue]| Ok(args[0].clone())),
     );
-    let context = context(1);
-    context.register_table("t", Arc::new(LeafTable(schema()))).unwrap();
-    context.register_udf(function);
-    let sql = "select only_here(n) from t";
-    let plan = block_on(async { context.sql(sql).await.unwrap().create_physical_plan().await.unwrap() });
+    let plan = plan(table().select([function.call(vec![col("n")])]));
     assert_contains!(encode(&plan).unwrap_err().to_string(), "only_here");
     assert!(!is_pushable(plan.as_ref()));
 }
 
 #[test]
 fn operators_that_need_one_partition_are_pushable_over_one() {
-    for sql in [
-        "select n from t where n > 1",
-        "select n + 1 from t",
-        "select count(*) from t",
-        "select * from t order by n limit 3",
-        "select * from t where n > 3 limit 3",
+    for query in [
+        filtered(col("n").gt(lit(1))).select_columns(&["n"]),
+        table().select([col("n") + lit(1)]),
+        table().aggregate(vec![], vec![count_rows()]),
+        table().sort_by(vec![col("n")]).unwrap().limit(0, Some(3)),
+        filtered(col("n").gt(lit(3))).limit(0, Some(3)),
     ] {
-        assert!(is_pushable(plan(sql).as_ref()), "{sql}");
+        let plan = plan(query);
+        assert!(is_pushable(plan.as_ref()), "{plan:?}");
     }
 }
 
 #[test]
 fn deep_nesting_is_refused_where_it_is_made() {
-    let long = (0..500).map(|n| format!("n <> {n}")).collect::<Vec<_>>().join(" and ");
-    let chained = plan(&format!("select * from t where {long}"));
+    let long = (0..500_i64).map(|n| col("n").not_eq(lit(n))).reduce(Expr::and).unwrap();
+    let chained = plan(table().filter(long));
     assert!(decode(&encode(&chained).unwrap()).is_ok(), "what stands side by side does not nest");
-    let context = context(1);
-    context.register_table("t", Arc::new(LeafTable(schema()))).unwrap();
     let nested = (0..120).fold(col("n"), |expression, _| col("n") + expression);
-    let plan = block_on(async {
-        let frame = context.table("t").await.unwrap().select(vec![nested]).unwrap();
-        frame.create_physical_plan().await.unwrap()
-    });
+    let plan = plan(table().select([nested]));
     let refused = encode(&plan).unwrap_err().to_string();
     assert_contains!(refused, "a fragment cannot hold an expression that nests so deep");
 }
 
 #[test]
 fn damaged_bytes_give_an_error_or_another_allowed_plan() {
-    let sql = "select host, avg(v) from t where n > 5 and host like 'h%' group by host order by 2 limit 3";
-    let bytes = encode(&plan(sql)).unwrap();
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
+    let rows = filtered(col("n").gt(lit(5)).and(col("host").like(lit("h%"))));
+    let averages = by_host(rows, agg("avg", "v").alias("average")).unwrap();
+    let query = averages.sort_by(vec![col("average")]).unwrap().limit(0, Some(3));
+    let bytes = encode(&plan(query)).unwrap();
     for length in 0..bytes.len() {
         let _ = decode(&bytes[..length]);
     }
@@ -462,5 +508,4 @@ fn damaged_bytes_give_an_error_or_another_allowed_plan() {
             .collect();
         let _ = decode(&noise);
     }
-    std::panic::set_hook(hook);
 }

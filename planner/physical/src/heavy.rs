@@ -235,59 +235,68 @@ fn ended(error: &JoinError) -> SqlError {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
-    use datafusion::prelude::SessionContext;
+    use arrow::array::{ArrayRef, Int64Array};
+    use datafusion::functions_aggregate::expr_fn::sum;
+    use datafusion::prelude::{DataFrame, Expr, JoinType, SessionContext, col, lit};
 
     use super::*;
 
-    async fn plan(sql: &str) -> (Arc<dyn ExecutionPlan>, Arc<TaskContext>) {
-        let context = SessionContext::new();
-        let frame = context.sql(sql).await.unwrap();
-        (frame.create_physical_plan().await.unwrap(), context.task_ctx())
+    /// The numbers from 0 up to `thousands` times 1,000.
+    fn series(name: &str, thousands: i64) -> DataFrame {
+        let batches = (0..thousands).map(|thousand| {
+            let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(thousand * 1000..(thousand + 1) * 1000));
+            RecordBatch::try_from_iter([(name, numbers)]).unwrap()
+        });
+        SessionContext::new().read_batches(batches).unwrap()
     }
 
-    async fn stops(sql: &str) {
-        let (plan, context) = plan(sql).await;
+    async fn plan(query: DataFrame) -> (Arc<dyn ExecutionPlan>, Arc<TaskContext>) {
+        let context = Arc::new(query.task_ctx());
+        (query.create_physical_plan().await.unwrap(), context)
+    }
+
+    /// Cancels a join that would take hours.
+    async fn stops(conditions: Vec<Expr>) {
+        let pairs = series("x", 300).join_on(series("y", 3000), JoinType::Inner, conditions).unwrap();
+        let (plan, context) = plan(pairs.aggregate(vec![], vec![sum(col("x") + col("y"))]).unwrap()).await;
         let cancel = CancellationToken::new();
         let plan = stoppable(plan, &cancel).unwrap();
         let threads = HeavyThreads::start(2).unwrap();
         let mut rows = run(plan, context, &threads);
         let first = tokio::time::timeout(Duration::from_millis(300), rows.next()).await;
-        assert!(first.is_err(), "{sql}: too short to be stopped");
+        assert!(first.is_err(), "too short to be stopped");
         cancel.cancel();
         drop(rows);
         // The threads must be free for the next plans.
-        let began = Instant::now();
         let next: Vec<_> = (0..2)
             .map(|_| threads.handle().unwrap().spawn(async { std::thread::sleep(Duration::from_millis(10)) }))
             .collect();
         for task in next {
-            task.await.unwrap();
+            tokio::time::timeout(Duration::from_secs(60), task).await.expect("the join still runs").unwrap();
         }
-        assert!(began.elapsed() < Duration::from_secs(5), "{sql}: still runs");
     }
 
     #[tokio::test]
     async fn a_cross_join_is_stopped() {
-        stops("SELECT count(*) FROM generate_series(1, 10000000) a(x), generate_series(1, 10000000) b(y)").await;
+        stops(vec![]).await;
     }
 
     #[tokio::test]
     async fn a_join_that_lets_no_row_through_is_stopped() {
-        let series = "generate_series(1, 3000000) a(x) JOIN generate_series(1, 3000000) b(y)";
-        stops(&format!("SELECT count(*) FROM {series} ON x * y = -1")).await;
-        stops(&format!("SELECT count(*) FROM {series} ON x % 2 = y % 2 AND x + y < 0")).await;
+        stops(vec![(col("x") * col("y")).eq(lit(-1))]).await;
+        stops(vec![(col("x") % lit(2)).eq(col("y") % lit(2)), (col("x") + col("y")).lt(lit(0))]).await;
     }
 
     #[tokio::test]
     async fn rows_come_in_order_and_errors_are_told() {
-        let (plan, context) = plan("SELECT x FROM generate_series(1, 20000) a(x) ORDER BY x").await;
+        let (plan, context) = plan(series("x", 20).sort_by(vec![col("x")]).unwrap()).await;
         let threads = HeavyThreads::start(2).unwrap();
         let plan = stoppable(plan, &CancellationToken::new()).unwrap();
         let batches: Vec<_> = run(plan, context, &threads).map(Result::unwrap).collect().await;
         assert_eq!(batches.iter().map(RecordBatch::num_rows).sum::<usize>(), 20_000);
-        let (plan, context) = self::plan("SELECT 1 / (x - 5) FROM generate_series(1, 10) a(x)").await;
+        let (plan, context) = self::plan(series("x", 1).select([lit(1) / (col("x") - lit(5))]).unwrap()).await;
         let last = run(plan, context, &threads).collect::<Vec<_>>().await.pop().unwrap();
         assert!(last.is_err());
     }

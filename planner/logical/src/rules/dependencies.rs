@@ -92,13 +92,15 @@ fn forget(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::prelude::SessionContext;
+    use datafusion::prelude::{JoinType, col, dataframe};
 
     #[tokio::test]
-    async fn datafusion_still_needs_this_module() {
-        let sql = "SELECT DISTINCT k FROM (SELECT k, v FROM (SELECT k FROM (VALUES (1)) a(k) GROUP BY k) d, \
-                   (VALUES (1), (2)) m(v) GROUP BY k, v) q";
-        let batches = SessionContext::new().sql(sql).await.unwrap().collect().await.unwrap();
+    async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
+        let keys = dataframe!("k" => [1])?.aggregate(vec![col("k")], vec![])?;
+        let pairs = keys.join_on(dataframe!("v" => [1, 2])?, JoinType::Inner, [])?;
+        let distinct = pairs.aggregate(vec![col("k"), col("v")], vec![])?.select_columns(&["k"])?.distinct()?;
+        let batches = distinct.collect().await?;
         assert_eq!(batches.iter().map(|batch| batch.num_rows()).sum::<usize>(), 2, "one row is right");
+        Ok(())
     }
 }

@@ -36,11 +36,12 @@ fn opaque(key: Expr) -> Expr {
 }
 #[cfg(test)]
 mod tests {
-    use datafusion::prelude::SessionContext;
+    use datafusion::prelude::dataframe;
 
     #[tokio::test]
-    async fn datafusion_still_needs_this_module() {
-        let sql = "SELECT k FROM (VALUES (1), (1)) a(k) EXCEPT ALL SELECT 1";
-        assert_eq!(SessionContext::new().sql(sql).await.unwrap().count().await.unwrap(), 0, "one row is right");
+    async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
+        let rest = dataframe!("k" => [1, 1])?.except(dataframe!("k" => [1])?)?;
+        assert_eq!(rest.count().await?, 0, "one row is right");
+        Ok(())
     }
 }

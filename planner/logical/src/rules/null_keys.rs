@@ -42,12 +42,15 @@ pub(crate) fn with_null_keys(plan: LogicalPlan, config: &dyn OptimizerConfig) ->
 
 #[cfg(test)]
 mod tests {
-    use datafusion::prelude::SessionContext;
+    use datafusion::logical_expr::{Operator, binary_expr};
+    use datafusion::prelude::{JoinType, col, dataframe};
 
     #[tokio::test]
-    async fn datafusion_still_needs_this_module() {
-        let sql = "WITH t(k, v) AS (VALUES (1, 1), (2, NULL)) \
-                   SELECT a.k FROM t a JOIN t b ON a.k IS NOT DISTINCT FROM b.k WHERE a.v = b.v";
-        assert_eq!(SessionContext::new().sql(sql).await.unwrap().count().await.unwrap(), 2, "one row is right");
+    async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
+        let rows = dataframe!("k" => [Some(1), Some(2)], "v" => [Some(1), None])?;
+        let same_key = binary_expr(col("a.k"), Operator::IsNotDistinctFrom, col("b.k"));
+        let joined = rows.clone().alias("a")?.join_on(rows.alias("b")?, JoinType::Inner, [same_key])?;
+        assert_eq!(joined.filter(col("a.v").eq(col("b.v")))?.count().await?, 2, "one row is right");
+        Ok(())
     }
 }

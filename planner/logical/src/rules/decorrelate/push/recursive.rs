@@ -39,7 +39,7 @@ impl Domain<'_> {
         let width = query.schema.fields().len();
         let fields = Arc::new(first.plan.schema().as_arrow().clone());
         let table = provider_as_source(Arc::new(CteWorkTable::new(&query.name, fields)));
-        let scan = LogicalPlanBuilder::scan(query.name.clone(), table, None)?.build()?;
+        let scan = LogicalPlanBuilder::scan(TableReference::bare(query.name.as_str()), table, None)?.build()?;
         let work_table = WorkTable { name: query.name.clone(), scan, width };
         let step = Domain { rows: self.rows, columns: self.columns.clone(), work_table: Some(work_table) };
         let next = step.push(&query.recursive_term)?;
