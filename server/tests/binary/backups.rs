@@ -313,7 +313,7 @@ async fn pg_dump_takes_single_tables() {
     let node = Node::start();
     node.connect().await.run("CREATE TABLE a AS SELECT 4711 AS v; CREATE TABLE b AS SELECT 4712 AS v").await;
     for choice in ["--table=a", "--exclude-table=b"] {
-        let mut dump = std::process::Command::new("/usr/lib/postgresql/15/bin/pg_dump");
+        let mut dump = std::process::Command::new(crate::common::postgres_program("pg_dump"));
         dump.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", choice]);
         let dump = crate::common::run(dump);
         assert!(dump.stdout.contains("4711") && !dump.stdout.contains("4712"), "{dump:?}");

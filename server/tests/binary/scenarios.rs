@@ -1,9 +1,15 @@
 //! The SQL files of `scenarios/`, each statement answered as PostgreSQL 15 answers it. `common/script.rs` has their
 //! syntax. The hypertable of a file is named `m`.
+//!
+//! `answers/` holds what PostgreSQL answered. After a change of a scenario, record it again:
+//! `UPDATE_ANSWERS=1 cargo test --test binary recorded_answers -- --ignored`. `SCENARIO=json` runs one file alone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::common::{Cluster, Judge, Node, Postgres, Sql, Twins, run_script};
+use crate::common::{Cluster, Judge, Node, Postgres, Sql, record_script, run_script};
+
+const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
+const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {
@@ -25,19 +31,58 @@ async fn three_nodes_with_compressed_chunks() {
     run_all(Cluster::start(1, 3).access[0].sql_port(), true).await;
 }
 
-async fn run_all(port: u16, compresses: bool) {
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn recorded_answers_are_those_of_postgres() {
     let postgres = Postgres::start();
+    for Scenario { name, text, answers_path } in scenarios() {
+        let sql = postgres.connect().await;
+        sql.run(SETUP).await;
+        let live = record_script(&sql, &text).await;
+        sql.run(TEARDOWN).await;
+        if std::env::var_os("UPDATE_ANSWERS").is_some() {
+            std::fs::write(&answers_path, &live).unwrap();
+        }
+        let recorded = std::fs::read_to_string(&answers_path).unwrap_or_default();
+        let difference = recorded.lines().zip(live.lines()).find(|(recorded, live)| recorded != live);
+        assert!(recorded == live, "{name}: record it again with UPDATE_ANSWERS=1: {difference:#?}");
+    }
+}
+
+async fn run_all(port: u16, compresses: bool) {
     let mut differences = Vec::new();
-    for file in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/binary/scenarios")).unwrap() {
-        let path = file.unwrap().path();
-        let text = std::fs::read_to_string(&path).unwrap();
+    for Scenario { name, text, answers_path } in scenarios() {
         if !compresses || text.contains("timescaledb.compress") {
-            let twins = Twins { ours: Sql::connect(port).await, theirs: postgres.connect().await };
-            for part in ["CREATE SCHEMA s; SET search_path = s;", &text, "DROP SCHEMA s CASCADE;"] {
-                let wrong = run_script(Judge::Postgres { twins: &twins, compresses }, part).await;
-                differences.extend(wrong.iter().map(|line| format!("{}:{line}", path.display())));
-            }
+            let answers = std::fs::read_to_string(answers_path).unwrap_or_default();
+            let ours = Sql::connect(port).await;
+            ours.run(SETUP).await;
+            let wrong = run_script(Judge::Recorded { ours: &ours, answers: &answers, compresses }, &text).await;
+            differences.extend(wrong.iter().map(|line| format!("{name}.sql:{line}")));
+            differences.extend(run_script(Judge::Nobody(&ours), &format!("{TEARDOWN};")).await);
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+struct Scenario {
+    name: String,
+    text: String,
+    answers_path: PathBuf,
+}
+
+fn scenarios() -> Vec<Scenario> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/binary");
+    let chosen = std::env::var("SCENARIO").ok();
+    let mut scenarios = Vec::new();
+    for file in std::fs::read_dir(tests.join("scenarios")).unwrap() {
+        let path = file.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
+        if chosen.as_ref().is_none_or(|chosen| *chosen == name) {
+            let answers_path = tests.join(format!("answers/{name}.txt"));
+            scenarios.push(Scenario { name, text: std::fs::read_to_string(path).unwrap(), answers_path });
+        }
+    }
+    assert!(!scenarios.is_empty(), "there is no scenario {chosen:?}");
+    scenarios.sort_by(|left, right| left.name.cmp(&right.name));
+    scenarios
 }

@@ -17,7 +17,7 @@ fn printed(command: Command) -> String {
 
 #[track_caller]
 fn tool(name: &str, port: u16, arguments: &[&str]) -> String {
-    let mut command = Command::new(format!("/usr/lib/postgresql/15/bin/{name}"));
+    let mut command = Command::new(crate::common::postgres_program(name));
     command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", "meridian"]).args(arguments);
     command.env("PGDATABASE", "meridian");
     printed(command)

@@ -22,18 +22,18 @@ pub use documents::{assert_generated, documents, read_document, repository};
 pub use load::{Loader, Outcome, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;
-pub use postgres::{Postgres, unprivileged};
+pub use postgres::{Postgres, postgres_program, unprivileged};
 pub use proxy::Proxy;
 pub use raw_client::{RawClient, Unread};
-pub use script::{Judge, run_script};
+pub use script::{Judge, record_script, run_script};
 pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
 pub use twins::Twins;
 
 use std::time::{Duration, Instant};
 
-/// Longest wait for anything that should come about by itself. Machines that run tests are busy.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// Longest wait for anything that should come about by itself. It only ends a test that would hang.
+pub const PATIENCE: Duration = Duration::from_secs(90);
 
 pub async fn until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;

@@ -4,9 +4,11 @@
 //! client may take its port, or even connect to itself. So ports come from below that range, and a lock that dies with
 //! this process keeps other tests away: a name among the abstract Unix sockets.
 
-use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use tokio::net::TcpSocket;
 
 const FIRST: u16 = 15_000;
 const COUNT: u16 = 15_000;
@@ -19,16 +21,21 @@ pub struct Port {
 
 impl Port {
     pub fn take() -> Self {
-        // Tests run in processes of their own: start apart to meet rarely.
-        let start = (std::process::id().wrapping_mul(97) % u32::from(COUNT)) as u16;
-        let mut numbers = (0..COUNT).map(|offset| FIRST + (start + offset) % COUNT);
+        // A port is not reused soon: the peers of an ended node may still call it. Processes start apart.
+        static TRIED: AtomicU32 = AtomicU32::new(0);
+        let start = std::process::id().wrapping_mul(97) % u32::from(COUNT);
+        let next = || FIRST + ((start + TRIED.fetch_add(1, Ordering::Relaxed)) % u32::from(COUNT)) as u16;
+        let mut numbers = std::iter::repeat_with(next).take(COUNT.into());
         numbers.find_map(Self::try_take).expect("a free port")
     }
 
     fn try_take(number: u16) -> Option<Self> {
         let name = SocketAddr::from_abstract_name(format!("meridian-test-port-{number}")).ok()?;
         let lock = UnixListener::bind_addr(&name).ok()?;
-        TcpListener::bind(("127.0.0.1", number)).ok()?;
+        // The probe does not listen: a fork of another test holds its descriptor until exec, and would block the port.
+        let probe = TcpSocket::new_v4().ok()?;
+        probe.set_reuseaddr(true).ok()?;
+        probe.bind(([127, 0, 0, 1], number).into()).ok()?;
         Some(Self { number, _lock: lock })
     }
 

@@ -12,7 +12,6 @@ use super::command::{signal_at_end, signal_child};
 use super::ports::Port;
 use super::sql::Sql;
 
-const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 /// PostgreSQL refuses to run as root; `nobody` owns its files then.
 const NOBODY: u32 = 65_534;
 
@@ -56,7 +55,13 @@ impl Postgres {
 }
 
 fn program(name: &str, folder: &Path) -> Command {
-    unprivileged(&format!("{PROGRAMS}/{name}"), folder)
+    unprivileged(&postgres_program(name), folder)
+}
+
+/// The path of one of PostgreSQL's programs: in `TEST_POSTGRES_BIN`, or where Debian has them.
+pub fn postgres_program(name: &str) -> String {
+    let directory = std::env::var("TEST_POSTGRES_BIN");
+    format!("{}/{name}", directory.as_deref().unwrap_or("/usr/lib/postgresql/15/bin"))
 }
 
 /// A command for a program that refuses to run as root.

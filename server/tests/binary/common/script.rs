@@ -4,7 +4,9 @@
 //! rows such as `a|b; c|d`, `error 42883`, or `error` alone for any error. A statement that starts with `--!` is never
 //! sent to PostgreSQL.
 
-use super::twins::Answer;
+use serde_json::json;
+
+use super::twins::{Answer, answer, compress_all};
 use super::{Sql, Twins, error_of, sqlstate_of};
 
 /// The source of right answers, beside those that the file states.
@@ -14,6 +16,12 @@ pub enum Judge<'a> {
     /// With `compresses`, the hypertable `m` is compressed after each transaction that wrote to it.
     Postgres {
         twins: &'a Twins,
+        compresses: bool,
+    },
+    /// Like `Postgres`, with the answers that [`record_script`] got from it.
+    Recorded {
+        ours: &'a Sql,
+        answers: &'a str,
         compresses: bool,
     },
 }
@@ -28,32 +36,66 @@ struct Step {
 
 /// The statements with a wrong answer, each after the number of its line.
 pub async fn run_script(judge: Judge<'_>, text: &str) -> Vec<String> {
-    let (mut differences, mut is_in_block) = (Vec::new(), false);
+    let (ours, answers, compresses) = match judge {
+        Judge::Nobody(ours) => (ours, "", false),
+        Judge::Postgres { twins, compresses } => (&twins.ours, "", compresses),
+        Judge::Recorded { ours, answers, compresses } => (ours, answers, compresses),
+    };
+    let mut recorded = answers.lines();
+    let mut differences = Vec::new();
+    let mut is_in_block = false;
     for step in steps(text) {
         let sql = step.sql.as_str();
-        let wrong = match judge {
-            Judge::Nobody(ours) => step.ask(ours).await,
-            Judge::Postgres { twins, .. } if step.is_ours_alone => step.ask(&twins.ours).await,
-            Judge::Postgres { twins, compresses } => {
-                let (ours, theirs) = twins.ask(sql).await;
+        let expected = match judge {
+            _ if step.is_ours_alone => None,
+            Judge::Nobody(_) => None,
+            Judge::Postgres { twins, .. } => Some(step.record(&answer(&twins.theirs, sql).await)),
+            Judge::Recorded { .. } => Some(recorded.next().unwrap_or("no answer is recorded").to_owned()),
+        };
+        let wrong = match expected {
+            None => step.ask(ours).await,
+            Some(expected) => {
+                let actual = answer(ours, sql).await;
                 is_in_block = sql.starts_with("BEGIN") || is_in_block && !["COMMIT;", "ROLLBACK;"].contains(&sql);
                 let has_written = sql == "COMMIT;" || sql.contains(" m ") && !sql.starts_with("SELECT");
-                if compresses && has_written && !is_in_block && ours.sqlstate().is_none() {
-                    twins.compress().await;
+                if compresses && has_written && !is_in_block && actual.sqlstate().is_none() {
+                    compress_all(ours).await;
                 }
-                let is_stated = match &ours {
+                let is_stated = match &actual {
                     Answer::Done(_, rows) => step.accepts(Ok(rows)),
                     Answer::Failed(sqlstate, _) => step.accepts(Err(sqlstate)),
                 };
-                (ours != theirs || !is_stated).then(|| format!("Meridian:   {ours:?}\n  PostgreSQL: {theirs:?}"))
+                let actual = step.record(&actual);
+                (actual != expected || !is_stated).then(|| format!("Meridian:   {actual}\n  PostgreSQL: {expected}"))
             }
         };
         differences.extend(wrong.map(|answer| format!("{}: {sql}\n  {answer}", step.line)));
     }
+    differences.extend(recorded.next().map(|answer| format!("a recorded answer without a statement: {answer}")));
     differences
 }
 
+/// PostgreSQL's answers to a script, one line for each statement.
+pub async fn record_script(postgres: &Sql, text: &str) -> String {
+    let mut answers = String::new();
+    for step in steps(text).iter().filter(|step| !step.is_ours_alone) {
+        answers += &(step.record(&answer(postgres, &step.sql).await) + "\n");
+    }
+    answers
+}
+
 impl Step {
+    /// The start of the statement, by which a reader finds it, and its answer.
+    fn record(&self, answer: &Answer) -> String {
+        let statement = self.sql.lines().next().unwrap_or_default();
+        // JSON's escapes, unlike those of `Debug`, do not change with the compiler's version of Unicode.
+        match answer {
+            Answer::Done(count, rows) => format!("{statement:.40} => {count} {}", json!(rows)),
+            Answer::Failed(sqlstate, None) => format!("{statement:.40} => error {sqlstate}"),
+            Answer::Failed(sqlstate, Some(detail)) => format!("{statement:.40} => error {sqlstate} {}", json!(detail)),
+        }
+    }
+
     /// Meridian's answer, if that is not the stated one.
     async fn ask(&self, ours: &Sql) -> Option<String> {
         let wrong = match ours.try_rows(&self.sql).await {

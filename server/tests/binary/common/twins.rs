@@ -32,20 +32,22 @@ impl Twins {
         tokio::join!(answer(&self.ours, statement), answer(&self.theirs, statement))
     }
 
-    /// Compresses all rows of Meridian's hypertables that have compression enabled.
     pub async fn compress(&self) {
-        let tables = "SELECT hypertable_schema || '.' || hypertable_name FROM timescaledb_information.hypertables WHERE compression_enabled";
-        for table in self.ours.rows(tables).await {
-            for chunk in
-                self.ours.rows(&format!("SELECT compress_chunk(chunk, true) FROM show_chunks('{table}') chunk")).await
-            {
-                self.ours.run(&format!("CALL recompress_chunk('{chunk}', true)")).await;
-            }
+        compress_all(&self.ours).await;
+    }
+}
+
+/// Compresses all rows of the hypertables that have compression enabled.
+pub async fn compress_all(sql: &Sql) {
+    let tables = "SELECT hypertable_schema || '.' || hypertable_name FROM timescaledb_information.hypertables WHERE compression_enabled";
+    for table in sql.rows(tables).await {
+        for chunk in sql.rows(&format!("SELECT compress_chunk(chunk, true) FROM show_chunks('{table}') chunk")).await {
+            sql.run(&format!("CALL recompress_chunk('{chunk}', true)")).await;
         }
     }
 }
 
-async fn answer(sql: &Sql, statement: &str) -> Answer {
+pub async fn answer(sql: &Sql, statement: &str) -> Answer {
     let messages = match sql.client.simple_query(statement).await {
         Ok(messages) => messages,
         Err(error) => {
