@@ -10,7 +10,6 @@ use crate::common::{
     Cluster, Judge, Node, Output, Sql, binary, meridian, run, run_script, signal_at_end, signal_child, snapshot,
 };
 
-const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 const TABLE: &str = "
     CREATE TABLE conditions (time timestamptz NOT NULL, device text, value float8);
     SELECT create_hypertable('conditions', 'time');
@@ -74,7 +73,7 @@ fn ask(node: &Node, arguments: &[&str]) -> Output {
 
 fn psql(node: &Node, folder: &Path, script: &str) -> Output {
     std::fs::write(folder.join("script.sql"), script).unwrap();
-    let mut command = Command::new(format!("{PROGRAMS}/psql"));
+    let mut command = Command::new(crate::common::postgres_program("psql"));
     command.args(["-X", "-At", "-vON_ERROR_STOP=1", "-f", "script.sql", &url(node)]).current_dir(folder);
     run(command)
 }
@@ -340,7 +339,7 @@ async fn a_dump_with_two_copies_is_restored_on_one_node() {
     let (cluster, one, folder) = (Cluster::start(1, 2), Node::start(), tempfile::tempdir().unwrap());
     let sql = cluster.connect().await;
     sql.run(&TABLE.replace("'time');", "'time', replication_factor => 2);")).await;
-    let mut dump = Command::new(format!("{PROGRAMS}/pg_dump"));
+    let mut dump = Command::new(crate::common::postgres_program("pg_dump"));
     dump.arg(url(&cluster.access[0]));
     assert_says(&psql(&one, folder.path(), &run(dump).stdout), 0, "gets replication factor 1 instead of 2");
     let sql = one.connect().await;

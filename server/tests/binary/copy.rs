@@ -64,7 +64,7 @@ async fn a_client_that_goes_away_in_the_middle_leaves_nothing() {
         }
         // Dropped here: the connection closes without CopyDone.
     }
-    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    sql.wait_for("SELECT count(*) FROM pg_stat_activity WHERE pid <> pg_backend_pid()", &["0"]).await;
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "0");
     assert_eq!(sql.copy("COPY t FROM STDIN", "1\n").await.unwrap(), 1);
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "1");

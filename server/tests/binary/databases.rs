@@ -269,7 +269,8 @@ async fn a_login_without_a_quorum_is_refused() {
     let cluster = Cluster::start(3, 1);
     let port = cluster.access[0].sql_port();
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGSTOP));
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let is_unready = || cluster.access[0].get("/health/ready").is_ok_and(|(status, _)| status == 503);
+    crate::common::until("the loss of the quorum is noticed", is_unready).await;
     let sqlstate = login(port, "meridian", "meridian").await;
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGCONT));
     assert_eq!(sqlstate, "57P03");

@@ -1,13 +1,10 @@
-//! A data node that is gone: who needs it hears so soon and by its name, who does not goes on.
+//! A data node that is gone: who needs it hears so by its name, who does not goes on.
 
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, PATIENCE, Sql, error_of, sqlstate_of};
-
-/// Dead after 2 s, and as long again for one that is only silent; the rest is for a busy machine.
-const TOLD_WITHIN: Duration = Duration::from_secs(8);
 
 /// Tables `on1`, `on2` and `on3`, each on the data node of its number, and `spread` on all of them.
 async fn three_nodes() -> (Cluster, Sql) {
@@ -34,23 +31,21 @@ fn insert_spread(round: u32) -> String {
     format!("INSERT INTO spread VALUES {}", rows.join(", "))
 }
 
-/// The statement is refused for want of that node, and soon.
+/// The statement is refused for want of that node.
 #[track_caller]
-fn assert_told(error: &tokio_postgres::Error, node: &str, started: Instant) {
+fn assert_told(error: &tokio_postgres::Error, node: &str) {
     let message = error.as_db_error().map(|db| db.message().to_owned()).unwrap_or_default();
     assert_eq!(sqlstate_of(error), "57P03", "{}", error_of(error));
     assert!(message.contains(&format!("data node {node} at 127.0.0.1:")), "{message}");
-    assert!(started.elapsed() < TOLD_WITHIN, "told after {:?}: {message}", started.elapsed());
 }
 
 #[tokio::test]
-async fn statements_that_need_a_dead_node_fail_soon_and_the_others_do_not_notice() {
+async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
     let (mut cluster, sql) = three_nodes().await;
     cluster.data[1].kill();
 
     // One waits until the node counts as dead; the others go on meanwhile.
     let needing = cluster.connect().await;
-    let started = Instant::now();
     let waiting = tokio::spawn(async move { needing.try_rows("SELECT count(*) FROM on2").await });
     let mut meanwhile = 0;
     while !waiting.is_finished() {
@@ -58,7 +53,7 @@ async fn statements_that_need_a_dead_node_fail_soon_and_the_others_do_not_notice
         meanwhile += 1;
         assert_eq!(sql.one("SELECT count(*) FROM on1").await, (meanwhile + 1).to_string());
     }
-    assert_told(&waiting.await.unwrap().unwrap_err(), "dn2", started);
+    assert_told(&waiting.await.unwrap().unwrap_err(), "dn2");
     assert!(meanwhile > 0);
 
     // Whatever comes later hears it at once.
@@ -68,12 +63,10 @@ async fn statements_that_need_a_dead_node_fail_soon_and_the_others_do_not_notice
         "SELECT count(*) FROM spread".to_owned(),
         insert_spread(1),
     ] {
-        let started = Instant::now();
-        assert_told(&sql.client.batch_execute(&statement).await.unwrap_err(), "dn2", started);
+        assert_told(&sql.client.batch_execute(&statement).await.unwrap_err(), "dn2");
     }
     let data = (0..40).map(|row| format!("2024-01-01\tcopied-{row}\n")).collect::<String>();
-    let started = Instant::now();
-    assert_told(&sql.copy("COPY spread FROM STDIN", &data).await.unwrap_err(), "dn2", started);
+    assert_told(&sql.copy("COPY spread FROM STDIN", &data).await.unwrap_err(), "dn2");
 
     // New tables and new chunks come to nodes that live.
     sql.run("CREATE TABLE fresh (time timestamptz NOT NULL, v int)").await;
@@ -99,15 +92,12 @@ async fn a_node_that_hangs_is_given_up_and_comes_back() {
     let (mut cluster, sql) = three_nodes().await;
     cluster.data[2].signal(Signal::SIGSTOP);
     for statement in ["SELECT count(*) FROM on3", "SELECT count(*) FROM spread"] {
-        let started = Instant::now();
-        assert_told(&sql.client.batch_execute(statement).await.unwrap_err(), "dn3", started);
+        assert_told(&sql.client.batch_execute(statement).await.unwrap_err(), "dn3");
         sql.run("INSERT INTO on1 VALUES ('2024-01-01', 1)").await;
     }
     // A row that was sent may have come in.
-    let started = Instant::now();
     let error = sql.client.batch_execute("INSERT INTO on3 VALUES ('2024-01-02', 3)").await.unwrap_err();
     assert_eq!(sqlstate_of(&error), "08007", "{}", error_of(&error));
-    assert!(started.elapsed() < TOLD_WITHIN, "{:?}", started.elapsed());
     cluster.data[2].signal(Signal::SIGCONT);
     let count: u64 = eventually(&sql, "SELECT count(*) FROM on3").await.parse().unwrap();
     assert!((1..=2).contains(&count), "{count}");

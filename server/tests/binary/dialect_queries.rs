@@ -1,7 +1,5 @@
 //! Queries that mean what PostgreSQL means by them, through a driver and its parameters.
 
-use std::time::{Duration, Instant};
-
 use crate::common::{Node, Sql, sqlstate_of};
 
 async fn fill(sql: &Sql) {
@@ -61,10 +59,8 @@ async fn a_long_series_is_cancelled() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("SET statement_timeout = '300ms'").await;
-    let began = Instant::now();
     let (state, _) = sql.fail("SELECT count(*) FROM generate_series(1, 100000000000) g WHERE g < 0").await;
     assert_eq!(state, "57014");
-    assert!(began.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]

@@ -214,7 +214,7 @@ async fn a_dead_data_node_is_shown_dead_and_live_again_when_it_is_back() {
 
 #[tokio::test]
 async fn how_soon_a_silent_node_is_dead_can_be_configured() {
-    let flags = ["--set", "cluster.heartbeat=100ms", "--set", "cluster.dead_after=400ms"];
+    let flags = ["--set", "cluster.heartbeat=100ms", "--set", "cluster.dead_after=8s"];
     let mut cluster = Cluster::start_with(1, 1, &flags);
     let state = |cluster: &Cluster| {
         let status = status(cluster);
@@ -228,9 +228,11 @@ async fn how_soon_a_silent_node_is_dead_can_be_configured() {
     cluster.data[0].kill();
     let killed = Instant::now();
     while state(&cluster) != "dead" {
-        // As shipped it takes two seconds from the last heartbeat, which may have been half a second ago.
-        assert!(killed.elapsed() < Duration::from_millis(1500), "not dead after {:?}", killed.elapsed());
+        assert!(killed.elapsed() < PATIENCE, "dn1 is never found dead");
+        std::thread::sleep(Duration::from_millis(100));
     }
+    // The default is two seconds. A slow machine can only make this time longer.
+    assert!(killed.elapsed() > Duration::from_secs(4), "dead after {:?}", killed.elapsed());
 }
 
 #[test]

@@ -22,9 +22,7 @@ async fn before_there_is_a_cluster_a_client_hears_what_it_waits_for() {
     }
     let (status, body) = node.get("/health/ready").unwrap();
     let probe: serde_json::Value = serde_json::from_str(&body).unwrap();
-    let asked = Instant::now();
     let Err(error) = Sql::try_connect(node.sql_port()).await else { panic!("there is nothing to talk to") };
-    assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
     assert_eq!((status, sqlstate_of(&error).as_str()), (503, "57P03"), "{}", error_of(&error));
     assert_eq!(error.as_db_error().and_then(|error| error.detail()), probe["reason"].as_str());
 

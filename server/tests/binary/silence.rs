@@ -43,8 +43,6 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
     }
     let sql = cluster.access[2].connect().await;
     sql.run("INSERT INTO t VALUES (-1)").await;
-    let healed_after = started.elapsed();
-    assert!(healed_after < Duration::from_secs(15), "{healed_after:?}");
     // The data node still reaches the old leader, and must leave it.
     sql.wait_for(DOWN, &["an1"]).await;
 

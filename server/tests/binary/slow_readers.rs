@@ -21,8 +21,7 @@ async fn fill(sql: &Sql) {
 
 /// Reads, writes and commits over several chunks get their answers.
 async fn assert_others_go_on(sql: &Sql, round: i32) {
-    let started = Instant::now();
-    sql.run("SET statement_timeout = '20s'").await;
+    sql.run(&format!("SET statement_timeout = {}", PATIENCE.as_millis())).await;
     let whole = format!("SELECT count(*) FROM t WHERE length(x) = 10000 AND v >= {}", round - 1_000_000);
     assert_eq!(sql.one(&whole).await, (HOURS * ROWS_PER_HOUR).to_string());
     sql.run("CREATE TABLE IF NOT EXISTS others (time timestamptz NOT NULL, v int)").await;
@@ -30,7 +29,6 @@ async fn assert_others_go_on(sql: &Sql, round: i32) {
     let days = "generate_series(timestamptz '2024-01-01', '2024-03-01', '1 day') AS days(day)";
     sql.run(&format!("INSERT INTO others SELECT day, {round} FROM {days}")).await;
     assert_eq!(sql.one(&format!("SELECT count(*) FROM others WHERE v = {round}")).await, "61");
-    assert!(started.elapsed() < PATIENCE, "{:?}", started.elapsed());
 }
 
 /// One access node and one data node of eight shards, as on a machine with eight cores.

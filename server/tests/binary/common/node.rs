@@ -166,7 +166,7 @@ impl Node {
     pub fn get(&self, path: &str) -> std::io::Result<(u16, String)> {
         let address = self.admin_address();
         let mut stream = TcpStream::connect(&address)?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
