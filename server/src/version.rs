@@ -5,6 +5,13 @@ use std::fmt;
 use meridian_proto::release::Release;
 use serde_json::json;
 
+/// A warning for whoever starts a binary of the `dev` profile.
+pub const BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
+    Some("This is a development build, and many times slower. To measure or deploy, build with --release.")
+} else {
+    None
+};
+
 #[derive(Debug)]
 pub struct Version {
     /// Version of the package.

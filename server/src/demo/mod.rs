@@ -71,6 +71,9 @@ async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
 /// Runs the visible part of the demo.
 async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     let started = Instant::now();
+    if let Some(notice) = crate::version::BUILD_NOTICE {
+        println!("{notice}");
+    }
     println!(
         "Starting 3 access nodes and 3 data nodes in {}, with two copies of each chunk",
         cluster.folder().display()

@@ -31,7 +31,7 @@ use crate::admin::{Admin, Console, Health, Phase, Process, Sources};
 use crate::config::{Budgets, Config};
 use crate::failure::Failure;
 use crate::signals::Stop;
-use crate::version::Version;
+use crate::version::{BUILD_NOTICE, Version};
 use access::Access;
 use client_port::ClientPort;
 use folder::DataFolder;
@@ -124,7 +124,7 @@ async fn run_until_stopped(
 ) -> Result<End, Failure> {
     let mut stop = Stop::listen()?;
     let mut fenced = std::pin::pin!(recovery::fence_changed(node.recovery.clone()));
-    tracing::info!(version = %Version::current(), role = node.config.role.name(), "starting");
+    tracing::info!(version = %Version::current(), role = node.config.role.name(), notice = BUILD_NOTICE, "starting");
     time_zones::load();
     if json {
         node.announce()?;
@@ -400,6 +400,7 @@ impl Node {
         }
         let (budgets_mib, limit) = (self.budgets.sum() >> 20, self.config.memory.limit);
         text.push_str(&format!("Memory budgets add up to {budgets_mib} MiB of {} MiB.\n", limit.bytes >> 20));
+        text.extend(BUILD_NOTICE.map(|notice| format!("{notice}\n")));
         text.push_str("Ctrl-C stops it; the data stays.\n");
         print(&text)
     }
