@@ -2,7 +2,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist && strip -o /meridian target/dist/meridian
+RUN cargo build --locked --profile dist --bin meridian && strip -o /meridian target/dist/meridian
 
 FROM debian:bookworm-slim
 # The authorities are those of the S3 servers that take backups.

@@ -91,7 +91,7 @@ impl Seeds {
 #[must_use]
 pub fn again(test: &str, seed: u64, plant: Option<impl Debug>) -> String {
     let plant = plant.map_or(String::new(), |plant| format!("MERIDIAN_SIM_PLANT={plant:?} "));
-    format!("{plant}MERIDIAN_SIM_SEED={seed} cargo nextest run --cargo-profile ci --retries 0 -p jepsen-sim {test}")
+    format!("{plant}MERIDIAN_SIM_SEED={seed} cargo nextest run -p jepsen-sim {test}")
 }
 
 /// The bug to plant, from `MERIDIAN_SIM_PLANT=LogNotSynced`.

@@ -1,6 +1,6 @@
 //! Restored backups agree with the model under many seeds, and the planted bugs of captures and restores are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --profile ci -p jepsen-sim --test
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! backups every_backup -- --nocapture`.
 
 use jepsen_sim::model::{Activity, BackupBug, Counts, run_with_backups};

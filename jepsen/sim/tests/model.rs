@@ -1,6 +1,6 @@
 //! The real engine agrees with a model of its rows under many seeds, and the purge's planted faults are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --profile ci -p jepsen-sim --test
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! model agree -- --nocapture`.
 
 use jepsen_sim::model::{Activity, Counts, run};

@@ -1,6 +1,6 @@
 //! The real engine agrees with the model while its chunks are tiered, and the planted faults of tiering are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --profile ci -p jepsen-sim --test
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! tier agree -- --nocapture`.
 
 use jepsen_sim::model::{Activity, Counts, run_with_tier};

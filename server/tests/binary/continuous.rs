@@ -1,6 +1,6 @@
 //! Continuous aggregates equal their recomputation, after any changes, refreshes and crashes.
 //!
-//! `RANDOM_ROUNDS=100 RANDOM_SEED=7 cargo nextest run --cargo-profile ci -p meridian-server continuous::` runs longer.
+//! `RANDOM_ROUNDS=100 RANDOM_SEED=7 cargo nextest run -p meridian-server continuous::` runs longer.
 
 use std::time::Duration;
 

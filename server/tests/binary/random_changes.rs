@@ -1,6 +1,6 @@
 //! Random DML and DDL against Meridian and PostgreSQL 15. After each step the answers and all tables must be equal.
 //!
-//! `RANDOM_ROUNDS=1000 RANDOM_SEED=7 cargo nextest run --cargo-profile ci -p meridian-server random_changes::` runs
+//! `RANDOM_ROUNDS=1000 RANDOM_SEED=7 cargo nextest run -p meridian-server random_changes::` runs
 //! longer. A round that fails prints its seed and its statements.
 
 mod statements;

@@ -36,7 +36,7 @@ pub fn read_document(path: impl AsRef<Path>) -> String {
 /// Asserts that a document has this text after its mark of generation. With `UPDATE_DOCS` set, writes the text there.
 #[track_caller]
 pub fn assert_generated(path: &str, test: &str, text: &str) {
-    let command = format!("UPDATE_DOCS=1 cargo test --profile ci --test binary {test}");
+    let command = format!("UPDATE_DOCS=1 cargo test --test binary {test}");
     let document = read_document(path);
     let (written, _) = document.split_once("<!-- Generated").expect("the mark of generation");
     let current = format!("{written}<!-- Generated from here on by: {command} -->\n{text}");
