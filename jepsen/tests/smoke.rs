@@ -29,6 +29,7 @@ fn read(folder: &Path, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "second suite: a long fault run"]
 fn every_workload_keeps_its_promises_under_every_nemesis() {
     let folder = run("smoke", "--rate 4 --seed 1");
     assert!(read(&folder, "report.md").contains("0 writes lost, 0 doubled, 0 violations"));
@@ -80,6 +81,7 @@ fn lose_element(operations: &mut [Value]) {
 }
 
 #[test]
+#[ignore = "second suite: a long fault run"]
 fn proxies_cut_links_without_namespaces() {
     let folder = run("proxy", "--proxy --workload append --nemesis partition --rate 10 --seed 2");
     let logs = ["an1.log", "an2.log", "an3.log"].map(|name| read(&folder, name)).concat();
@@ -88,6 +90,7 @@ fn proxies_cut_links_without_namespaces() {
 }
 
 #[test]
+#[ignore = "second suite: a long fault run"]
 fn backups_beside_a_kill_are_snapshots_of_their_time() {
     let folder = run("backups", "--backups --workload append,bank --nemesis kill --data-nodes 3 --rate 10 --seed 3");
     let mut history: Value = serde_json::from_str(&read(&folder, "history.json")).unwrap();

@@ -39,6 +39,7 @@ async fn proxies_slow_a_link() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs network namespaces"]
 async fn the_bridge_slows_a_link() {
     let Some(isolation) = Isolation::enter() else {
         // A process with threads cannot enter a user namespace, so the test starts again within one.

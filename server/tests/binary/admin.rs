@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 use crate::common::{Certs, Cluster, Node, NodeSpec, Port, binary, meridian, run};
 
 #[tokio::test]
+#[ignore = "second suite: needs Prometheus"]
 async fn metrics_count_what_happened() {
     let node = Node::start();
     let sql = node.connect().await;
@@ -62,6 +63,7 @@ fn the_end_of_a_certificate_is_in_the_log_the_metrics_and_the_status() {
 }
 
 #[test]
+#[ignore = "second suite: needs libfaketime"]
 fn a_certificate_from_the_future_invites_a_restart_and_one_of_version_1_is_explained() {
     let folder = tempfile::tempdir().unwrap();
     let script = r#"

@@ -93,6 +93,7 @@ async fn each_time_shows_its_own_state_also_after_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn psql_alone_undoes_a_wrong_delete() {
     let node = Node::start();
     let sql = node.connect().await;

@@ -119,6 +119,7 @@ async fn the_command_line_takes_lists_drops_and_restores() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn verify_and_the_view_tell_of_damage() {
     let desk = Desk::new();
     let (node, sql) = desk.filled().await;
@@ -255,6 +256,7 @@ SELECT alter_job(1000, scheduled => false, config => '{"keep_all": "0", "keep_da
 
 // covers function: create_distributed_restore_point
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn a_restore_point_is_read_with_or_without_a_store() {
     let desk = Desk::new();
     for (node, has_store) in [(desk.node(), true), (Node::start(), false)] {
@@ -335,6 +337,7 @@ fn the_configuration_is_checked_and_shows_no_secret() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn a_dump_with_two_copies_is_restored_on_one_node() {
     let (cluster, one, folder) = (Cluster::start(1, 2), Node::start(), tempfile::tempdir().unwrap());
     let sql = cluster.connect().await;
@@ -369,6 +372,7 @@ async fn blunder(sql: &Sql) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn the_commands_of_the_manual_work() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/backup.md")).unwrap();
     let desk = Desk::new();

@@ -282,6 +282,7 @@ fn psql(node: &Node, statement: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn a_restore_tells_what_is_left_to_do() {
     let folder = Folder::new();
     let (node, other) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
@@ -309,6 +310,7 @@ async fn a_restore_tells_what_is_left_to_do() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn pg_dump_takes_single_tables() {
     let node = Node::start();
     node.connect().await.run("CREATE TABLE a AS SELECT 4711 AS v; CREATE TABLE b AS SELECT 4712 AS v").await;

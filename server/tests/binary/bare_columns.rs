@@ -48,6 +48,7 @@ async fn plan_of(sql: &Sql, query: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = create(&node, &postgres).await;
@@ -74,6 +75,7 @@ async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn a_condition_on_a_bucket_selects_the_rows_whose_bucket_satisfies_it() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let sql = create(&node, &postgres).await.ours;
@@ -126,6 +128,7 @@ async fn functions_of_times_prune_chunks_also_in_cached_plans() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn long_products_of_numerics_are_exact_beyond_128_bits() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };
@@ -155,6 +158,7 @@ async fn long_products_of_numerics_are_exact_beyond_128_bits() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_repeating_texts_give_each_row_its_own_result() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };

@@ -17,6 +17,7 @@ use meridian_proto::{Refusal, WIRE_VERSION, wire};
 use crate::common::{Certs, PATIENCE, assert_refused, log_in};
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn one_command_secures_a_cluster() {
     let certs = Certs::new("setup --access an1=127.0.0.1 an2=127.0.0.1 --data dn1=127.0.0.1 dn2=127.0.0.1");
     let mut first = certs.node("access", "an1", None);
@@ -52,6 +53,7 @@ fn one_command_secures_a_cluster() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn the_cluster_port_wants_the_superusers_certificate_and_shows_its_own() {
     let (certs, node) = Certs::with_node(&[]);
     let other = Certs::new("setup --node n1=127.0.0.1");
@@ -111,6 +113,7 @@ async fn a_data_node_may_only_make_the_calls_of_a_data_node() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn a_client_logs_in_by_the_certificate_of_its_role() {
     let rules = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&rules, "hostssl all all all cert").unwrap();
@@ -139,6 +142,7 @@ fn a_client_logs_in_by_the_certificate_of_its_role() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn a_revoked_certificate_is_refused_and_loses_its_connection() {
     let (certs, node) = Certs::with_node(&[]);
     certs.create("create-node --data dn2=127.0.0.1");

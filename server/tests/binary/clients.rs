@@ -30,31 +30,37 @@ fn check_script(script: &str) {
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn psycopg_does_what_an_application_does() {
     check_script(PSYCOPG_SCRIPT);
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn pipelined_inserts_are_answered_one_by_one() {
     check_script(include_str!("clients/batches_test.py"));
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn drivers_read_the_catalogs_and_use_cursors_and_savepoints() {
     check_script(DRIVERS_SCRIPT);
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn data_frames_and_objects_go_in_and_come_back() {
     check_script(include_str!("clients/frames_test.py"));
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn telegrafs_steps_create_widen_and_fill_its_tables() {
     check_script(include_str!("clients/telegraf_test.py"));
 }
 
 #[test]
+#[ignore = "second suite: needs Python"]
 fn psql_completes_names_within_a_transaction() {
     check_script(include_str!("clients/terminal_test.py"));
 }
@@ -70,6 +76,7 @@ fn psql(node: &Node, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn psql_describes_what_there_is() {
     let node = Node::start();
     let created = "CREATE TABLE conditions (time timestamptz NOT NULL, device text, t float8 DEFAULT 1.5)";
@@ -105,6 +112,7 @@ fn psql_describes_what_there_is() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn psql_runs_a_script_with_copy_from_stdin() {
     let node = Node::start();
     let mut child = Command::new("psql")
@@ -136,6 +144,7 @@ SELECT sum(v) FROM t;
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn pg_isready_says_that_it_is() {
     let node = Node::start();
     let mut command = Command::new("pg_isready");

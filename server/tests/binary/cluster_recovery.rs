@@ -344,6 +344,7 @@ async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_full_disk_still_takes_the_view() {
     let disk = SmallDisk::new(96);
     let mut cluster = Cluster::start(1, 0);
@@ -362,6 +363,7 @@ async fn a_full_disk_still_takes_the_view() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn with_certificates_no_data_node_and_no_other_client_may_recover() {
     let certs = Certs::new("setup --access an1=127.0.0.1 an2=127.0.0.1 --data dn1=127.0.0.1");
     certs.create("create-client alice");

@@ -1,7 +1,5 @@
 //! Several databases in one cluster: their statements, and the border between them.
 
-use std::time::Duration;
-
 use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, Judge, Node, Postgres, Sql, Twins, run_script, sqlstate_of, until};
@@ -45,6 +43,7 @@ fn chunk_folders(node: &Node) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn statements_are_answered_as_by_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = Twins { ours: Sql::connect_to(node.sql_port(), "postgres").await, theirs: postgres.connect().await };
@@ -55,6 +54,7 @@ async fn statements_are_answered_as_by_postgresql() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn logins_are_answered_as_by_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     for port in [postgres.port(), node.sql_port()] {

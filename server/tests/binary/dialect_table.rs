@@ -36,16 +36,19 @@ async fn compare(statements: &str) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn no_known_difference_of_datafusion_shows() {
     compare(include_str!("dialect_table/dialect.sql")).await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn sessions_and_catalogs_answer_as_tools_expect() {
     compare(include_str!("dialect_table/tools.sql")).await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn no_statement_gets_around_privileges() {
     compare(include_str!("dialect_table/privileges.sql")).await;
 }

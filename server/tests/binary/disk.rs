@@ -200,6 +200,7 @@ fn in_namespace(command: &Command, setup: &str) -> Command {
 }
 
 #[test]
+#[ignore = "second suite: needs a mount namespace"]
 fn a_read_only_disk_is_told() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::new(spec(&folder.path().join("data")));
@@ -210,6 +211,7 @@ fn a_read_only_disk_is_told() {
 }
 
 #[test]
+#[ignore = "second suite: needs a mount namespace"]
 fn a_disk_that_is_full_at_the_start_is_told() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -275,6 +277,7 @@ fn assert_says_what_to_do(error: &tokio_postgres::Error) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn on_a_full_disk_writes_are_refused_reads_go_on_and_all_resumes_with_space() {
     let disk = SmallDisk::new(256);
     let mut node = node_on(&disk);
@@ -318,6 +321,7 @@ async fn on_a_full_disk_writes_are_refused_reads_go_on_and_all_resumes_with_spac
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_start_on_a_full_disk_is_refused_and_what_was_acknowledged_is_there_with_space() {
     let disk = SmallDisk::new(128);
     let mut node = node_on(&disk);
@@ -357,6 +361,7 @@ fn wide_table(number: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_meta_leader_on_a_full_disk_refuses_what_is_new_and_keeps_the_rest_going() {
     let disk = SmallDisk::new(64);
     let mut cluster = Cluster::start_first_on(&disk);
@@ -398,6 +403,7 @@ async fn a_meta_leader_on_a_full_disk_refuses_what_is_new_and_keeps_the_rest_goi
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_leader_on_a_full_disk_hands_over_to_a_member_with_space() {
     let disk = SmallDisk::new(64);
     let mut cluster = Cluster::start_first_on(&disk);
@@ -438,6 +444,7 @@ fn applied(node: &Node) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
     let disk = SmallDisk::new(64);
     let mut cluster = Cluster::start(2, 1);

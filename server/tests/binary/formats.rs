@@ -70,6 +70,7 @@ async fn only_rows_that_a_condition_holds_for_are_copied() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn texts_have_the_encoding_of_the_client() {
     let node = Node::start();
     let sql = node.connect().await;

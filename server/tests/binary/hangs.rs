@@ -12,11 +12,13 @@ const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_nam
 const DEVICES: usize = 100;
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn other_replicas_take_over_when_a_shard_hangs() {
     check_takeover(|node, _| StoppedThreads::of(node, "shard-1"), "shard 1 does not answer").await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn other_replicas_take_over_when_a_disk_hangs() {
     check_takeover(|_, disk| disk.freeze(), "the disk").await;
 }
@@ -66,6 +68,7 @@ async fn a_hung_node_without_other_replicas_stays_alive() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn nodes_leave_a_leader_whose_disk_hangs() {
     let disk = SmallDisk::new(128);
     let mut cluster = Cluster::start_first_on(&disk);

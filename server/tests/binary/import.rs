@@ -26,6 +26,7 @@ async fn compare(source: &Sql, target: &Sql, queries: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     let (postgres, node) = (Postgres::start(), Node::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
@@ -71,6 +72,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     let (postgres, node) = (Postgres::start(), Node::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
@@ -119,6 +121,7 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn sources_that_would_hide_rows_are_refused() {
     let postgres = Postgres::start();
     let source = postgres.connect().await;
@@ -143,6 +146,7 @@ async fn sources_that_would_hide_rows_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn an_import_gives_way_and_notices_rows_that_have_moved() {
     let (postgres, node) = (Postgres::start(), Node::start());
     let (watch, target) = (postgres.connect().await, node.connect().await);
@@ -175,6 +179,7 @@ async fn an_import_gives_way_and_notices_rows_that_have_moved() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL and psql"]
 async fn wrong_requests_change_nothing_and_certificates_are_verified() {
     let (postgres, (certs, node)) = (Postgres::start(), Certs::with_node(&[]));
     postgres.connect().await.run("CREATE TABLE t AS SELECT 42 AS n").await;

@@ -22,6 +22,7 @@ struct Example<'a> {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn the_tutorial_prints_what_it_shows() {
     let folder = tempfile::tempdir().unwrap();
     let data = repository().join("server/data/nycflights13");
@@ -34,6 +35,7 @@ fn the_tutorial_prints_what_it_shows() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn all_other_pages_print_what_they_show() {
     let paths = documents().into_iter().map(|path| path.display().to_string());
     let paths = paths.filter(|path| ![TUTORIAL, BACKUPS].contains(&path.as_str()));

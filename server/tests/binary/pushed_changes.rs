@@ -17,6 +17,7 @@ const ROWS: &str = "
     INSERT INTO keyed SELECT n, 1 FROM generate_series(1, 5) n";
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn each_statement_goes_its_way_and_leaves_postgresqls_rows() {
     let (cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
     let twins = Twins { ours: cluster.connect().await, theirs: postgres.connect().await };

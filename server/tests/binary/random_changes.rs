@@ -17,6 +17,7 @@ const STEPS: usize = 80;
 const TIME: Duration = Duration::from_secs(50);
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn random_changes_leave_postgresqls_rows() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect("a number"));
     let (first, rounds, started) = (number("RANDOM_SEED").unwrap_or(1), number("RANDOM_ROUNDS"), Instant::now());

@@ -92,6 +92,7 @@ struct Run {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn random_queries_have_postgresqls_rows() {
     let run = Run::from_environment();
     let setup = run.setup();
@@ -111,6 +112,7 @@ async fn random_queries_have_postgresqls_rows() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn queries_that_once_differed_have_postgresqls_rows() {
     let postgres = Postgres::start();
     let cases = include_str!("random_queries/cases.sql").lines().filter(|line| line.ends_with(';'));

@@ -45,6 +45,7 @@ type Answer = Result<Vec<String>, String>;
 
 /// `registry/differences.txt` names the signatures that still differ, and may only shrink.
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);

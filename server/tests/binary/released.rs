@@ -54,11 +54,13 @@ fn check(release: &str) {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn release_1e91638_answers_as_it_did_also_after_a_write_and_a_crash() {
     check("1e91638");
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn release_56241bd_answers_as_it_did_also_after_a_write_and_a_crash() {
     check("56241bd");
 }

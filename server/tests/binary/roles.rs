@@ -106,6 +106,7 @@ async fn answer(sql: &Sql, statement: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn privileges_are_those_of_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
@@ -139,6 +140,7 @@ fn certificate(folder: &std::path::Path, name: &str) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql and openssl"]
 async fn passwords_are_checked_over_tls_and_without() {
     let folder = tempfile::tempdir().unwrap();
     certificate(folder.path(), "first");

@@ -48,6 +48,7 @@ fn with_passwords() -> (Certs, tempfile::NamedTempFile, Node) {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn an_unknown_role_is_answered_like_a_known_one() {
     let (_certs, _rules, mut node) = with_passwords();
     let refusal = |user: &str| log_in(&node, &format!("user={user} password=wrong"), "").stderr.replace(user, "_");
@@ -61,6 +62,7 @@ fn an_unknown_role_is_answered_like_a_known_one() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn damaged_logins_let_nobody_in() {
     let (certs, _rules, node) = with_passwords();
     let mut random = ChaCha8Rng::seed_from_u64(1);
@@ -91,6 +93,7 @@ async fn weak_verifiers_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn clients_are_limited_before_they_log_in() {
     let node =
         Node::start_with(&["--set=sql.login_timeout=3s", "--set=sql.logins_per_address=1", "--set=sql.connections=2"]);
@@ -105,6 +108,7 @@ async fn clients_are_limited_before_they_log_in() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn the_log_has_logins_and_changes_but_no_secrets() {
     let (certs, node) = Certs::with_node(&["--set=log.filter=debug,h2=info"]);
     let superuser = format!("password={}", certs.password());
@@ -172,6 +176,7 @@ fn http2_announces_its_limits_and_the_admin_port_changes_nothing() {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn a_role_keeps_to_its_memory_and_cannot_raise_it() {
     let node = Node::start();
     log_in(&node, "", "CREATE USER app; ALTER ROLE app SET meridian.role_memory = '1MB'");

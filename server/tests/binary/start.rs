@@ -15,6 +15,7 @@ fn psql(port: u16, sql: &str) -> crate::common::Output {
 }
 
 #[test]
+#[ignore = "second suite: needs psql"]
 fn the_embedded_default_says_what_it_started_and_psql_connects() {
     let folder = tempfile::tempdir().unwrap();
     let (sql, cluster, admin) = (Port::take(), Port::take(), Port::take());

@@ -20,6 +20,7 @@ WHERE n.nspname IN ('pg_catalog', 'information_schema') AND c.relkind IN ('r', '
 ORDER BY 1";
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn they_have_the_relations_and_columns_of_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let ours = Sql::connect(node.sql_port()).await.rows(COLUMNS).await;
@@ -36,6 +37,7 @@ async fn they_have_the_relations_and_columns_of_postgresql() {
 
 /// Built-in types are known to clients by heart, so all that is told of them must be PostgreSQL's.
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn types_are_described_as_in_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
@@ -90,6 +92,7 @@ const QUESTIONS: [&str; 14] = [
 ];
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn keys_indexes_and_sequences_are_described_as_in_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
@@ -127,6 +130,7 @@ async fn varied_rows(sql: &Sql, query: &str) -> Vec<Vec<String>> {
 
 /// `values.txt` has each catalog with other rows than PostgreSQL's, or with the columns whose values differ.
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn every_column_has_the_values_of_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (Sql::connect_to(node.sql_port(), "postgres").await, postgres.connect().await);
@@ -194,6 +198,7 @@ async fn cached_rows_follow_ddl_roles_and_settings() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn grants_hold_within_their_transaction_as_in_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (node.connect().await, postgres.connect().await);

@@ -79,6 +79,7 @@ fn script() -> Vec<(usize, String)> {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn locks_conflict_and_end_as_in_postgresql() {
     let (cluster, postgres) = (Cluster::start(2, 1), Postgres::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;

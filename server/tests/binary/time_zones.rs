@@ -29,6 +29,7 @@ const CONVERSIONS: &str = "t, t::date, t::timestamp, t::time, t::timestamp::time
     date_bin('45 minutes', t, timestamptz '2000-01-01'), age(t, t - interval '3 hours'), to_jsonb(t)";
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn conversions_around_clock_changes_equal_postgresqls() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let (ours, theirs) = (node.connect().await, postgres.connect().await);

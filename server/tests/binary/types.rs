@@ -151,6 +151,7 @@ async fn every_type_travels_as_binary() {
 
 /// Drivers decode a result by its type's OID, and expect PostgreSQL's bytes.
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn stored_values_have_postgresqls_binary_forms_after_a_restart() {
     let (mut node, postgres) = (Node::start(), Postgres::start());
     let columns: Vec<_> = TYPES.iter().enumerate().map(|(number, (name, _))| format!("c{number} {name}")).collect();
@@ -202,6 +203,7 @@ async fn parameters_keep_their_declared_types() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn composite_values_travel_in_text_and_binary() {
     let (mut node, postgres) = (Node::start(), Postgres::start());
     let schema = "CREATE TYPE spot AS (x numeric(4,1), at timestamptz, tags text[]);

@@ -241,6 +241,7 @@ async fn a_backup_is_restored() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn a_hypertable_is_imported_chunk_by_chunk() {
     let (postgres, node) = (Postgres::start(), Node::start());
     let (source, target) = (postgres.connect().await, node.connect().await);

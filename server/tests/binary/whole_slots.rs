@@ -85,6 +85,7 @@ async fn check_fresh_and_compressed(twins: &Twins) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn one_node_finishes_slots_with_postgresqls_rows() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = create(node.connect().await, &postgres).await;
@@ -103,6 +104,7 @@ async fn one_node_finishes_slots_with_postgresqls_rows() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
     let (mut cluster, postgres) = (Cluster::start(1, 3), Postgres::start());
     let twins = create(cluster.connect().await, &postgres).await;
@@ -120,6 +122,7 @@ async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
     let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
     let twins = create(cluster.connect().await, &postgres).await;
@@ -137,6 +140,7 @@ async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn groups_and_joins_are_right_across_a_change_of_slots() {
     let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
     let twins = create(cluster.connect().await, &postgres).await;

@@ -92,6 +92,7 @@ async fn a_folder_that_the_nodes_do_not_share_is_noticed() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
 async fn a_full_store_keeps_its_backups() {
     let (disk, folder) = (SmallDisk::new(16), tempfile::tempdir().unwrap());
     let flags = vec!["--set".to_owned(), format!("backup.url=file://{}", disk.path().display())];

@@ -58,6 +58,7 @@ impl Drop for Server {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs an S3 server"]
 async fn a_backup_goes_to_s3_and_comes_back() {
     let server = Server::start().await;
     let source = server.node("source", SECRET, "60s");
@@ -77,6 +78,7 @@ async fn a_backup_goes_to_s3_and_comes_back() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs an S3 server"]
 async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
     let mut server = Server::start().await;
     let (node, stranger) = (server.node("node", SECRET, "3s"), server.node("stranger", "another-secret", "3s"));
@@ -95,6 +97,7 @@ async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs an S3 server"]
 async fn tiered_chunks_lie_on_s3_and_a_server_that_hangs_holds_back_no_other_query() {
     let server = Server::start().await;
     let mut node = server.node("node", SECRET, "3s");

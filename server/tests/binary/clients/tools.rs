@@ -24,6 +24,7 @@ fn tool(name: &str, port: u16, arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn pgbench_fills_its_tables_and_keeps_its_balance() {
     let node = Node::start();
     tool("pgbench", node.sql_port(), &["--initialize", "--foreign-keys", "--quiet"]);
@@ -36,6 +37,7 @@ async fn pgbench_fills_its_tables_and_keeps_its_balance() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn a_dump_is_read_back() {
     let (source, target, folder) = (Node::start(), Node::start(), tempfile::tempdir().unwrap());
     let (old, new, path) = (source.connect().await, target.connect().await, folder.path().to_str().unwrap());
@@ -86,6 +88,7 @@ async fn a_dump_is_read_back() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs psql"]
 async fn databases_are_created_listed_dumped_and_dropped() {
     let (source, target, file) = (Node::start(), Node::start(), tempfile::NamedTempFile::new().unwrap());
     let (old, new, path) = (source.sql_port(), target.sql_port(), file.path().to_str().unwrap());
@@ -114,6 +117,7 @@ async fn databases_are_created_listed_dumped_and_dropped() {
 }
 
 #[test]
+#[ignore = "second suite: needs Node.js"]
 fn node_postgres_reads_and_writes() {
     let node = Node::start();
     let mut command = Command::new("node");
@@ -123,6 +127,7 @@ fn node_postgres_reads_and_writes() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PostgreSQL and Java"]
 async fn jdbc_sees_what_it_sees_in_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
@@ -143,6 +148,7 @@ impl Drop for Pooler {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs PgBouncer"]
 async fn pgbouncer_shares_one_session_among_clients() {
     let (node, port, file) = (Node::start(), Port::take(), tempfile::NamedTempFile::new().unwrap());
     let settings = format!(

@@ -23,26 +23,31 @@ async fn check(file: &str) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs Python"]
 async fn the_python_package_writes_and_reads_frames() {
     check("package_test.py").await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs Python"]
 async fn adbc_speaks_flight_sql() {
     check("flight_test.py").await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs Python"]
 async fn points_arrive_over_http() {
     check("http_test.py").await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs Python"]
 async fn repeated_points_are_merged() {
     check("points_test.py").await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: needs Prometheus"]
 async fn prometheus_writes_each_sample_once() {
     let (node, sql, _) = start().await;
     let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
