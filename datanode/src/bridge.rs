@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 use meridian_engine::pace;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
@@ -62,6 +62,17 @@ pub enum Lane {
 }
 
 type Job<S> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, ()> + Send>;
+
+/// A boxed request. The code that sends and answers it is compiled for each type of answer, not for each caller.
+type Request<S, T> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, Result<T, Refusal>> + Send>;
+
+/// The room that a request occupies in its lane.
+#[derive(Default)]
+struct Admission {
+    until_start: Option<OwnedSemaphorePermit>,
+    until_end: Option<OwnedSemaphorePermit>,
+    place: Option<Place>,
+}
 
 enum Message<S> {
     Run {
@@ -200,13 +211,13 @@ impl<S: Clone + 'static> ShardHandle<S> {
     }
 
     /// Sends a request and waits for its answer. The request continues if the caller stops waiting.
-    pub async fn call<T, F, Fut>(&self, lane: Lane, request: F) -> Result<T, Refusal>
+    pub fn call<T, F, Fut>(&self, lane: Lane, request: F) -> BoxFuture<'_, Result<T, Refusal>>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
-        self.submit(lane, request).await?.await
+        self.call_boxed(lane, Box::new(|owned| Box::pin(request(owned))))
     }
 
     /// Sends a request. Waits only for room in the mailbox, or for a place among the scans.
@@ -220,30 +231,8 @@ impl<S: Clone + 'static> ShardHandle<S> {
         F: FnOnce(S) -> Fut + Send + 'static,
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
-        match lane {
-            Lane::Scan => {
-                let holding = |owned, place| async move {
-                    let _place = place;
-                    request(owned).await
-                };
-                self.submit_scan(holding).await
-            }
-            Lane::Write => {
-                let permit = self.room(&self.0.writes).await?;
-                self.start(lane, |owned| async move {
-                    let _permit = permit;
-                    request(owned).await
-                })
-            }
-            Lane::Replication => {
-                let permit = Arc::clone(&self.0.replication).acquire_owned().await;
-                self.start(lane, |owned| {
-                    drop(permit);
-                    request(owned)
-                })
-            }
-            Lane::Control => self.start(lane, request),
-        }
+        let admission = self.admit(lane).await?;
+        self.start(lane, admission, Box::new(|owned| Box::pin(request(owned))))
     }
 
     /// Sends a scan once it has a place. The scan may give up its place while its results wait to be read. There is no
@@ -254,25 +243,50 @@ impl<S: Clone + 'static> ShardHandle<S> {
         F: FnOnce(S, Place) -> Fut + Send + 'static,
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
+        let place = self.take_place().await?;
+        self.start(Lane::Scan, Admission::default(), Box::new(|owned| Box::pin(scan(owned, place))))
+    }
+
+    fn call_boxed<T: Send + 'static>(&self, lane: Lane, request: Request<S, T>) -> BoxFuture<'_, Result<T, Refusal>> {
+        Box::pin(async move {
+            let admission = self.admit(lane).await?;
+            self.start(lane, admission, request)?.await
+        })
+    }
+
+    async fn admit(&self, lane: Lane) -> Result<Admission, Refusal> {
+        let mut admission = Admission::default();
+        match lane {
+            Lane::Scan => admission.place = Some(self.take_place().await?),
+            Lane::Write => admission.until_end = Some(self.room(&self.0.writes).await?),
+            Lane::Replication => admission.until_start = Arc::clone(&self.0.replication).acquire_owned().await.ok(),
+            Lane::Control => {}
+        }
+        Ok(admission)
+    }
+
+    async fn take_place(&self) -> Result<Place, Refusal> {
         let open = self.room(&self.0.scans_open).await?;
         let (scans, tiered_scans) = (Arc::clone(&self.0.scans), Arc::clone(&self.0.tiered_scans));
         let mut place = Place { shard: self.0.shard, scans, tiered_scans, held: None, _open: open };
         place.enter().await?;
-        self.start(Lane::Scan, |owned| scan(owned, place))
+        Ok(place)
     }
 
-    fn start<T, F, Fut>(&self, lane: Lane, request: F) -> Result<Answer<T>, Refusal>
-    where
-        T: Send + 'static,
-        F: FnOnce(S) -> Fut + Send + 'static,
-        Fut: Future<Output = Result<T, Refusal>> + 'static,
-    {
+    fn start<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        admission: Admission,
+        request: Request<S, T>,
+    ) -> Result<Answer<T>, Refusal> {
         let shard = self.0.shard;
         let (sender, receiver) = oneshot::channel();
         let job: Job<S> = Box::new(move |owned| {
             Box::pin(async move {
                 let _awaited = matches!(lane, Lane::Write | Lane::Replication).then(pace::Awaited::begin);
+                drop(admission.until_start);
                 let outcome = AssertUnwindSafe(async move { request(owned).await }).catch_unwind().await;
+                drop((admission.until_end, admission.place));
                 let answer = outcome.unwrap_or_else(|panic| Err(panicked(shard, lane, panic.as_ref())));
                 // The receiver is gone if the caller was canceled.
                 let _ = sender.send(answer);

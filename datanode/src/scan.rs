@@ -463,7 +463,7 @@ impl LeafReader<'_> {
             Err(refusal) => return drop(self.hand_over(open, Err(refusal)).await),
         };
         let mut counted = ScanStatistics::default();
-        while let Some(batch) = stream.next().await {
+        while let Some(batch) = stream.next_batch().await {
             self.count(&mut counted, stream.statistics());
             if self.hand_over(open, batch).await.is_err() {
                 return;
@@ -507,7 +507,7 @@ impl LeafReader<'_> {
 
     async fn read_chunk(&self, mut stream: ScanStream, open: &Open) -> Result<Option<Facts>, Enough> {
         let mut counted = ScanStatistics::default();
-        while let Some(batch) = stream.next().await {
+        while let Some(batch) = stream.next_batch().await {
             self.count(&mut counted, stream.statistics());
             self.hand_over(open, batch).await?;
             breathe_reading().await;

@@ -81,7 +81,7 @@ async fn look(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<SealState, 
         batch_rows: 1,
     };
     let mut rows = shard.scan(scan)?;
-    while let Some(batch) = rows.next().await {
+    while let Some(batch) = rows.next_batch().await {
         if batch?.num_rows() > 0 {
             return Ok(SealState::Rows);
         }

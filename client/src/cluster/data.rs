@@ -1,4 +1,6 @@
 //! Calls of the data path to the node that leads a chunk. An error tells whether the request may have been applied.
+//!
+//! The futures are boxed: each crate that awaits an `async fn` compiles it again, and tonic's client with it.
 
 use std::error::Error;
 use std::future::Future;
@@ -7,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::wire::SealState;
 use meridian_proto::wire::data_node_client::DataNodeClient;
@@ -52,178 +55,217 @@ impl SendError {
 }
 
 impl Cluster {
-    pub async fn write(
+    pub fn write(
         &self,
         node: NodeId,
         request: wire::WriteRequest,
         deadline: Instant,
-    ) -> Result<wire::WriteResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.write(request)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.write(request)).await
+    ) -> BoxFuture<'_, Result<wire::WriteResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.write(request)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.write(request)).await
+        })
     }
 
-    pub(super) async fn write_many(
+    pub(super) fn write_many(
         &self,
         node: NodeId,
         request: wire::WriteManyRequest,
         deadline: Instant,
-    ) -> Result<wire::WriteManyResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.write_many(request).map(Ok)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.write_many(request)).await
+    ) -> BoxFuture<'_, Result<wire::WriteManyResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.write_many(request).map(Ok)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.write_many(request)).await
+        })
     }
 
-    pub(super) async fn resolve_many(
+    pub(super) fn resolve_many(
         &self,
         node: NodeId,
         request: wire::ResolveManyRequest,
         deadline: Instant,
-    ) -> Result<wire::ResolveManyResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.resolve_many(request).map(Ok)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.resolve_many(request)).await
+    ) -> BoxFuture<'_, Result<wire::ResolveManyResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.resolve_many(request).map(Ok)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.resolve_many(request)).await
+        })
     }
 
     /// Refused unless the node finds the objects in its tier (R39).
-    pub async fn find_objects(
+    pub fn find_objects(
         &self,
         node: NodeId,
         request: wire::FindObjectsRequest,
         deadline: Instant,
-    ) -> Result<(), SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.find_objects(request)).await.map(drop)
+    ) -> BoxFuture<'_, Result<(), SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.find_objects(request)).await.map(drop)
+        })
     }
 
-    pub async fn decide(
+    pub fn decide(
         &self,
         node: NodeId,
         request: wire::DecideRequest,
         deadline: Instant,
-    ) -> Result<wire::DecideResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.decide(request)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.decide(request)).await
+    ) -> BoxFuture<'_, Result<wire::DecideResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.decide(request)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.decide(request)).await
+        })
     }
 
-    pub async fn resolve(
+    pub fn resolve(
         &self,
         node: NodeId,
         request: wire::ResolveRequest,
         deadline: Instant,
-    ) -> Result<wire::ResolveResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.resolve(request)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.resolve(request)).await
+    ) -> BoxFuture<'_, Result<wire::ResolveResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.resolve(request)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.resolve(request)).await
+        })
     }
 
-    pub async fn outcome(
+    pub fn outcome(
         &self,
         node: NodeId,
         request: wire::OutcomeRequest,
         deadline: Instant,
-    ) -> Result<wire::OutcomeResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.outcome(request)).await
+    ) -> BoxFuture<'_, Result<wire::OutcomeResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.outcome(request)).await
+        })
     }
 
     /// Tells a node that the gateway of these transactions is alive (R13).
-    pub async fn renew(
+    pub fn renew(
         &self,
         node: NodeId,
         transactions: Vec<wire::Transaction>,
         deadline: Instant,
-    ) -> Result<(), SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions };
-        self.in_time(node, deadline, client.renew(request)).await.map(drop)
+    ) -> BoxFuture<'_, Result<(), SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions };
+            self.in_time(node, deadline, client.renew(request)).await.map(drop)
+        })
     }
 
-    pub async fn lock(
+    pub fn lock(
         &self,
         node: NodeId,
         request: wire::LockRequest,
         deadline: Instant,
-    ) -> Result<wire::LockResponse, SendError> {
-        if let Some(local) = self.local(node) {
-            return self.in_time_here(node, deadline, local.lock(request)).await;
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.lock(request)).await
+    ) -> BoxFuture<'_, Result<wire::LockResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.lock(request)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.lock(request)).await
+        })
     }
 
     /// Releases all locks that these transactions hold at a node.
-    pub async fn unlock(
+    pub fn unlock(
         &self,
         node: NodeId,
         transactions: Vec<wire::Transaction>,
         deadline: Instant,
-    ) -> Result<(), SendError> {
-        if let Some(local) = self.local(node) {
-            return local.unlock(transactions).map_err(SendError::unsent);
-        }
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        let request = wire::UnlockRequest { wire_version: WIRE_VERSION, transactions };
-        self.in_time(node, deadline, client.unlock(request)).await.map(drop)
+    ) -> BoxFuture<'_, Result<(), SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return local.unlock(transactions).map_err(SendError::unsent);
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            let request = wire::UnlockRequest { wire_version: WIRE_VERSION, transactions };
+            self.in_time(node, deadline, client.unlock(request)).await.map(drop)
+        })
     }
 
     /// Removes the rows that a transaction has staged in a chunk since a savepoint.
-    pub async fn undo(
+    pub fn undo(
         &self,
         node: NodeId,
         request: wire::UndoRequest,
         deadline: Instant,
-    ) -> Result<wire::UndoResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.undo(request)).await
+    ) -> BoxFuture<'_, Result<wire::UndoResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.undo(request)).await
+        })
     }
 
     /// The transactions at a node that wait for locks, each with those that it waits for.
-    pub async fn waits(&self, node: NodeId, deadline: Instant) -> Result<wire::WaitsResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        let request = wire::WaitsRequest { wire_version: WIRE_VERSION };
-        self.in_time(node, deadline, client.waits(request)).await
+    pub fn waits(&self, node: NodeId, deadline: Instant) -> BoxFuture<'_, Result<wire::WaitsResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            let request = wire::WaitsRequest { wire_version: WIRE_VERSION };
+            self.in_time(node, deadline, client.waits(request)).await
+        })
     }
 
     /// How a transaction ended, as far as any chunk of the node knows.
-    pub async fn recall(
+    pub fn recall(
         &self,
         node: NodeId,
         transaction: wire::Transaction,
         deadline: Instant,
-    ) -> Result<wire::OutcomeResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        let request = wire::RecallRequest { wire_version: WIRE_VERSION, transaction: Some(transaction) };
-        self.in_time(node, deadline, client.recall(request)).await
+    ) -> BoxFuture<'_, Result<wire::OutcomeResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            let request = wire::RecallRequest { wire_version: WIRE_VERSION, transaction: Some(transaction) };
+            self.in_time(node, deadline, client.recall(request)).await
+        })
     }
 
     /// Asks the chunk's primary to seal the chunk if it is empty, with the epoch of this view.
-    pub async fn seal(&self, view: &CatalogView, chunk: &Chunk, deadline: Instant) -> Result<SealState, SendError> {
-        let mut client = self.data_node(chunk.primary).map_err(SendError::unsent)?;
-        let request = wire::SealRequest {
-            wire_version: WIRE_VERSION,
-            catalog_version: view.version().0,
-            chunk: Some(wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 }),
-        };
-        self.in_time(chunk.primary, deadline, client.seal(request)).await.map(|response| response.state())
+    pub fn seal<'a>(
+        &'a self,
+        view: &'a CatalogView,
+        chunk: &'a Chunk,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<SealState, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(chunk.primary).map_err(SendError::unsent)?;
+            let request = wire::SealRequest {
+                wire_version: WIRE_VERSION,
+                catalog_version: view.version().0,
+                chunk: Some(wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 }),
+            };
+            self.in_time(chunk.primary, deadline, client.seal(request)).await.map(|response| response.state())
+        })
     }
 
-    pub(super) async fn start_scan(&self, node: NodeId, request: wire::ScanRequest) -> Result<WireRows, Refusal> {
-        let ScanChannel { channel, window } = self.channels.scan_channel(&self.address_of(node)?);
-        let mut client = client_over(channel);
-        let messages = self.unless_down(node, client.scan(request)).await?.into_inner();
-        Ok(WireRows { messages, _window: window })
+    pub(super) fn start_scan(
+        &self,
+        node: NodeId,
+        request: wire::ScanRequest,
+    ) -> BoxFuture<'_, Result<WireRows, Refusal>> {
+        Box::pin(async move {
+            let ScanChannel { channel, window } = self.channels.scan_channel(&self.address_of(node)?);
+            let mut client = client_over(channel);
+            let messages = self.unless_down(node, client.scan(request)).await?.into_inner();
+            Ok(WireRows { messages, _window: window })
+        })
     }
 
     /// The next message of a fragment that runs at `node`.
@@ -235,44 +277,52 @@ impl Cluster {
         self.unless_down(node, rows.messages.message()).await
     }
 
-    pub async fn data_node_status(
+    pub fn data_node_status(
         &self,
         node: NodeId,
         deadline: Instant,
-    ) -> Result<wire::DataNodeStatusResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.data_node_status(wire::DataNodeStatusRequest {})).await
+    ) -> BoxFuture<'_, Result<wire::DataNodeStatusResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.data_node_status(wire::DataNodeStatusRequest {})).await
+        })
     }
 
     /// Rewrites a chunk. The time until the answer grows with the number of its rows.
-    pub async fn maintain(
+    pub fn maintain(
         &self,
         node: NodeId,
         request: wire::MaintainRequest,
         deadline: Instant,
-    ) -> Result<wire::MaintainResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.maintain(request)).await
+    ) -> BoxFuture<'_, Result<wire::MaintainResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.maintain(request)).await
+        })
     }
 
-    pub async fn chunk_sizes(
+    pub fn chunk_sizes(
         &self,
         node: NodeId,
         request: wire::ChunkSizesRequest,
         deadline: Instant,
-    ) -> Result<wire::ChunkSizesResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.chunk_sizes(request)).await
+    ) -> BoxFuture<'_, Result<wire::ChunkSizesResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.chunk_sizes(request)).await
+        })
     }
 
-    pub(super) async fn invalidations(
+    pub(super) fn invalidations(
         &self,
         node: NodeId,
         request: wire::InvalidationsRequest,
         deadline: Instant,
-    ) -> Result<wire::InvalidationsResponse, SendError> {
-        let mut client = self.data_node(node).map_err(SendError::unsent)?;
-        self.in_time(node, deadline, client.invalidations(request)).await
+    ) -> BoxFuture<'_, Result<wire::InvalidationsResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.invalidations(request)).await
+        })
     }
 
     /// The node, if it runs in this process.

@@ -126,40 +126,50 @@ impl MetaClient {
     /// # Errors
     /// The catalog's refusal; without an answer in time `Unavailable` when no member can have taken the proposal, else
     /// `OutcomeUnknown` (R25).
-    pub async fn propose(&self, command: Command, deadline: Instant) -> Result<(Reply, CatalogVersion), Refusal> {
-        let (producer, sequence) = self.next_proposal();
-        let request =
-            wire::ProposeRequest { command: Some(command.into()), producer, sequence, database: self.database.wire() };
-        let (outcome, version) = self
-            .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
-                let request = request.clone();
-                async move {
-                    let response = client.propose(request).await?.into_inner();
-                    Ok(match response.outcome {
-                        Some(wire::propose_response::Outcome::NotLeader(other)) => Answer::NotLeader(other.leader),
-                        outcome => Answer::Done((outcome, response.version)),
-                    })
+    pub fn propose(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(Reply, CatalogVersion), Refusal>> {
+        Box::pin(async move {
+            let (producer, sequence) = self.next_proposal();
+            let request = wire::ProposeRequest {
+                command: Some(command.into()),
+                producer,
+                sequence,
+                database: self.database.wire(),
+            };
+            let (outcome, version) = self
+                .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
+                    let request = request.clone();
+                    async move {
+                        let response = client.propose(request).await?.into_inner();
+                        Ok(match response.outcome {
+                            Some(wire::propose_response::Outcome::NotLeader(other)) => Answer::NotLeader(other.leader),
+                            outcome => Answer::Done((outcome, response.version)),
+                        })
+                    }
+                })
+                .await
+                .map_err(|error| match error.refusal {
+                    // An earlier leader may have taken the proposal, even if the current leader refuses it because its disk
+                    // is full.
+                    Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
+                        Refusal::OutcomeUnknown(reason)
+                    }
+                    refusal => refusal,
+                })?;
+            match outcome {
+                Some(wire::propose_response::Outcome::Reply(reply)) => {
+                    let reply = Reply::try_from(reply).map_err(|error| Refusal::Protocol(error.to_string()))?;
+                    Ok((reply, CatalogVersion(version)))
                 }
-            })
-            .await
-            .map_err(|error| match error.refusal {
-                // An earlier leader may have taken the proposal, even if the current leader refuses it because its disk
-                // is full.
-                Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
-                    Refusal::OutcomeUnknown(reason)
+                Some(wire::propose_response::Outcome::Refusal(refusal)) => {
+                    Err(Refusal::try_from(refusal).unwrap_or_else(|error| Refusal::Protocol(error.to_string())))
                 }
-                refusal => refusal,
-            })?;
-        match outcome {
-            Some(wire::propose_response::Outcome::Reply(reply)) => {
-                let reply = Reply::try_from(reply).map_err(|error| Refusal::Protocol(error.to_string()))?;
-                Ok((reply, CatalogVersion(version)))
+                _ => Err(Refusal::Protocol("an answer without outcome".to_owned())),
             }
-            Some(wire::propose_response::Outcome::Refusal(refusal)) => {
-                Err(Refusal::try_from(refusal).unwrap_or_else(|error| Refusal::Protocol(error.to_string())))
-            }
-            _ => Err(Refusal::Protocol("an answer without outcome".to_owned())),
-        }
+        })
     }
 
     /// Proposes a change of placement, and returns the catalog version that shows its outcome.
@@ -259,14 +269,21 @@ impl MetaClient {
     }
 
     /// The mark of the state at `time` (R33).
-    pub async fn mark_at(&self, time: TimeUs, deadline: Instant) -> Result<Result<TimeMark, NoMark>, Refusal> {
-        let wire::PastResponse { mark, earlier, later, .. } = self.ask_past(Question::Time(time.0), deadline).await?;
-        Ok(mark.map(Into::into).ok_or(NoMark { earlier: earlier.map(TimeUs), later: later.map(TimeUs) }))
+    pub fn mark_at(&self, time: TimeUs, deadline: Instant) -> BoxFuture<'_, Result<Result<TimeMark, NoMark>, Refusal>> {
+        Box::pin(async move {
+            let wire::PastResponse { mark, earlier, later, .. } =
+                self.ask_past(Question::Time(time.0), deadline).await?;
+            Ok(mark.map(Into::into).ok_or(NoMark { earlier: earlier.map(TimeUs), later: later.map(TimeUs) }))
+        })
     }
 
     /// OIDs of the tables and objects that are as they were at `version`, in order. Temporary ones are left out.
-    pub async fn unaltered_since(&self, version: CatalogVersion, deadline: Instant) -> Result<Vec<u32>, Refusal> {
-        Ok(self.ask_past(Question::UnalteredSince(version.0), deadline).await?.unaltered)
+    pub fn unaltered_since(
+        &self,
+        version: CatalogVersion,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Vec<u32>, Refusal>> {
+        Box::pin(async move { Ok(self.ask_past(Question::UnalteredSince(version.0), deadline).await?.unaltered) })
     }
 
     async fn ask_past(&self, question: Question, deadline: Instant) -> Result<wire::PastResponse, Refusal> {
@@ -281,61 +298,77 @@ impl MetaClient {
     }
 
     /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
-    pub async fn join(&self, request: wire::JoinRequest, deadline: Instant) -> Result<wire::JoinResponse, Refusal> {
-        let response = self
-            .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
-                let request = request.clone();
-                async move {
-                    let response = client.join(request).await?.into_inner();
-                    if response.not_initialized {
-                        return Ok(Answer::NotLeader(String::new()));
+    pub fn join(
+        &self,
+        request: wire::JoinRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::JoinResponse, Refusal>> {
+        Box::pin(async move {
+            let response = self
+                .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
+                    let request = request.clone();
+                    async move {
+                        let response = client.join(request).await?.into_inner();
+                        if response.not_initialized {
+                            return Ok(Answer::NotLeader(String::new()));
+                        }
+                        Ok(match response.not_leader {
+                            Some(other) => Answer::NotLeader(other.leader),
+                            None => Answer::Done(response),
+                        })
                     }
-                    Ok(match response.not_leader {
-                        Some(other) => Answer::NotLeader(other.leader),
-                        None => Answer::Done(response),
-                    })
-                }
-            })
-            .await
-            .map_err(|error| error.refusal)?;
-        self.learn_addresses(response.access_nodes.iter().cloned());
-        Ok(response)
+                })
+                .await
+                .map_err(|error| error.refusal)?;
+            self.learn_addresses(response.access_nodes.iter().cloned());
+            Ok(response)
+        })
     }
 
     /// The history of the confirmed catalog, with its era at `version`.
-    pub async fn lineage(&self, version: CatalogVersion, deadline: Instant) -> Result<wire::LineageResponse, Refusal> {
-        let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
-            let response = client.lineage(wire::LineageRequest { version: version.0 }).await?.into_inner();
-            Ok(match response.not_leader {
-                Some(other) => Answer::NotLeader(other.leader),
-                None => Answer::Done(response),
-            })
-        });
-        asked.await.map_err(|error| error.refusal)
+    pub fn lineage(
+        &self,
+        version: CatalogVersion,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::LineageResponse, Refusal>> {
+        Box::pin(async move {
+            let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+                let response = client.lineage(wire::LineageRequest { version: version.0 }).await?.into_inner();
+                Ok(match response.not_leader {
+                    Some(other) => Answer::NotLeader(other.leader),
+                    None => Answer::Done(response),
+                })
+            });
+            asked.await.map_err(|error| error.refusal)
+        })
     }
 
     /// The parts of the confirmed catalog that a backup needs and that no view has.
-    pub async fn cut(&self, marks_from: Ts, deadline: Instant) -> Result<wire::CutFacts, Refusal> {
-        let asked = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
-            let response = client.cut(wire::CutRequest { marks_from: marks_from.0 }).await?.into_inner();
-            Ok(match response.not_leader {
-                Some(other) => Answer::NotLeader(other.leader),
-                None => Answer::Done(response.facts.unwrap_or_default()),
-            })
-        });
-        asked.await.map_err(|error| error.refusal)
+    pub fn cut(&self, marks_from: Ts, deadline: Instant) -> BoxFuture<'_, Result<wire::CutFacts, Refusal>> {
+        Box::pin(async move {
+            let asked = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
+                let response = client.cut(wire::CutRequest { marks_from: marks_from.0 }).await?.into_inner();
+                Ok(match response.not_leader {
+                    Some(other) => Answer::NotLeader(other.leader),
+                    None => Answer::Done(response.facts.unwrap_or_default()),
+                })
+            });
+            asked.await.map_err(|error| error.refusal)
+        })
     }
 
     /// Removes a node from the cluster.
-    pub async fn leave(&self, node: u64, deadline: Instant) -> Result<(), Refusal> {
-        let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
-            let response = client.leave(wire::LeaveRequest { node }).await?.into_inner();
-            Ok(match response.not_leader {
-                Some(other) => Answer::NotLeader(other.leader),
-                None => Answer::Done(()),
-            })
-        });
-        asked.await.map_err(|error| error.refusal)
+    pub fn leave(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
+                let response = client.leave(wire::LeaveRequest { node }).await?.into_inner();
+                Ok(match response.not_leader {
+                    Some(other) => Answer::NotLeader(other.leader),
+                    None => Answer::Done(()),
+                })
+            });
+            asked.await.map_err(|error| error.refusal)
+        })
     }
 
     /// The status as the leader sees it; without a leader, as any member sees it.
@@ -348,39 +381,41 @@ impl MetaClient {
         self.ask_status(wire::StatusRequest { with_placement: true, ..Default::default() }, deadline).await
     }
 
-    async fn ask_status(
+    fn ask_status(
         &self,
         request: wire::StatusRequest,
         deadline: Instant,
-    ) -> Result<wire::StatusResponse, Refusal> {
-        let mut last = None;
-        let mut backoff = BACKOFF_MIN;
-        loop {
-            let (mut addresses, leader) = (self.addresses(), self.members().leader.clone());
-            addresses.sort_by_key(|address| Some(address) != leader.as_ref());
-            for address in addresses {
-                let answer = timed(CALL_TIMEOUT, self.client(&address).status(request.clone())).await;
-                let status = match answer.map_err(Refusal::from_status) {
-                    Ok(response) => response.into_inner(),
-                    Err(denied @ Refusal::Catalog { .. }) => return Err(denied),
-                    Err(_) => continue,
-                };
-                // A leader that may have been replaced leaves out the placement.
-                let is_whole = status.placement.is_some() || !request.with_placement;
-                if status.leader != 0 && status.leader == status.node && is_whole {
-                    return Ok(status);
+    ) -> BoxFuture<'_, Result<wire::StatusResponse, Refusal>> {
+        Box::pin(async move {
+            let mut last = None;
+            let mut backoff = BACKOFF_MIN;
+            loop {
+                let (mut addresses, leader) = (self.addresses(), self.members().leader.clone());
+                addresses.sort_by_key(|address| Some(address) != leader.as_ref());
+                for address in addresses {
+                    let answer = timed(CALL_TIMEOUT, self.client(&address).status(request.clone())).await;
+                    let status = match answer.map_err(Refusal::from_status) {
+                        Ok(response) => response.into_inner(),
+                        Err(denied @ Refusal::Catalog { .. }) => return Err(denied),
+                        Err(_) => continue,
+                    };
+                    // A leader that may have been replaced leaves out the placement.
+                    let is_whole = status.placement.is_some() || !request.with_placement;
+                    if status.leader != 0 && status.leader == status.node && is_whole {
+                        return Ok(status);
+                    }
+                    if !status.leader_address.is_empty() {
+                        self.learn_addresses([status.leader_address.clone()]);
+                    }
+                    last = Some(status);
                 }
-                if !status.leader_address.is_empty() {
-                    self.learn_addresses([status.leader_address.clone()]);
+                if Instant::now() + backoff >= deadline {
+                    return last.ok_or_else(|| Refusal::Unavailable("no access node answers".to_owned()));
                 }
-                last = Some(status);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
-            if Instant::now() + backoff >= deadline {
-                return last.ok_or_else(|| Refusal::Unavailable("no access node answers".to_owned()));
-            }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
-        }
+        })
     }
 
     /// A client of the member at `address`.

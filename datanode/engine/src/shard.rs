@@ -54,6 +54,8 @@ mod unread;
 
 mod ends;
 
+mod on_files;
+
 mod arbitrary;
 
 use std::cell::{Cell, RefCell};
@@ -150,15 +152,6 @@ struct Inner<D: Disk> {
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
     leaf_cache: Rc<LeafCache<D::File>>,
-}
-
-impl Shard {
-    /// Opens the shard's folder, or creates it. Must run in a glommio executor, which does all the shard's work from
-    /// then on.
-    pub async fn open(options: ShardOptions) -> Result<(Self, RecoveryReport), EngineError> {
-        let disk = GlommioDisk::open(&options.directory).await?;
-        Self::open_on(disk, options).await
-    }
 }
 
 impl<D: Disk> Shard<D> {

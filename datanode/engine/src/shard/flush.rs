@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
+use futures::future::LocalBoxFuture;
 use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, CommandId, SegmentId, TableId, TransactionId, Ts};
@@ -210,7 +211,13 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Writes the chunk's acknowledged rows into segments and its state into a new manifest.
-    pub async fn flush_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
+    // Boxed and never inlined, so that other crates call this crate's copy.
+    #[inline(never)]
+    pub fn flush_chunk<'a>(self: &'a Rc<Self>, chunk: &'a Rc<Chunk<D>>) -> LocalBoxFuture<'a, Result<(), EngineError>> {
+        Box::pin(self.run_flush(chunk))
+    }
+
+    async fn run_flush(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
         let _flushing = chunk.flushing.lock().await;
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
         let garbage = std::mem::take(&mut capture.garbage);

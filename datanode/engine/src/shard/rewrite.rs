@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use futures::{StreamExt, stream};
 use meridian_proto::{Lsn, SegmentId, TableId, Ts};
 
@@ -99,12 +100,19 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Writes the new segments, which no manifest names yet.
-    pub async fn write_fresh(&self, rewrite: &Rewrite<D>) -> Result<Vec<SegmentV2>, EngineError> {
-        match self.write_rewritten(rewrite, false).await {
-            // An older release sorted the rows in another way.
-            Err(EngineError::OutOfOrder { .. }) => self.write_rewritten(rewrite, true).await,
-            written => written,
-        }
+    // Boxed and never inlined, so that other crates call this crate's copy.
+    #[inline(never)]
+    pub fn write_fresh<'a>(
+        &'a self,
+        rewrite: &'a Rewrite<D>,
+    ) -> LocalBoxFuture<'a, Result<Vec<SegmentV2>, EngineError>> {
+        Box::pin(async move {
+            match self.write_rewritten(rewrite, false).await {
+                // An older release sorted the rows in another way.
+                Err(EngineError::OutOfOrder { .. }) => self.write_rewritten(rewrite, true).await,
+                written => written,
+            }
+        })
     }
 
     async fn write_rewritten(&self, rewrite: &Rewrite<D>, sort_all: bool) -> Result<Vec<SegmentV2>, EngineError> {
