@@ -157,8 +157,8 @@ impl Inner {
         let before = self.fence.borrow().clone();
         let next = next(before.clone())?;
         if next != before {
-            let disk = nix::sys::statvfs::statvfs(&self.folder);
-            if disk.is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < SPACE_BYTES_MIN) {
+            let disk = nix::sys::statvfs::statvfs(&self.folder).ok().filter(|disk| disk.blocks() > 0);
+            if disk.is_some_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < SPACE_BYTES_MIN) {
                 return Err(refused("the disk is full; free some space, and repeat the command"));
             }
             write_fence(&self.folder, &next).map_err(refused)?;

@@ -47,6 +47,13 @@ pub struct Heartbeat {
     pub disk_used_bytes: u64,
 }
 
+impl Heartbeat {
+    /// Free space of the node's disk. A file system that reports no size does not count as full.
+    pub(crate) fn usable_bytes(&self) -> u64 {
+        if self.disk_free_bytes == 0 && self.disk_used_bytes == 0 { u64::MAX } else { self.disk_free_bytes }
+    }
+}
+
 /// The last heartbeats of all nodes, as reported to this leader.
 #[derive(Debug, Default)]
 pub struct Observed {
@@ -257,7 +264,7 @@ fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
     let (membership, last_index) = (group.membership(), group.last_index());
     let can_lead = |heartbeat: &Heartbeat| {
         let is_heard = heartbeat.was_heard && now.duration_since(heartbeat.at) <= dead_after;
-        is_heard && heartbeat.disk_free_bytes >= HANDOVER_BYTES_MIN
+        is_heard && heartbeat.usable_bytes() >= HANDOVER_BYTES_MIN
     };
     let heartbeats = observed.heartbeats();
     others_caught_up(&membership, group.node(), last_index).any(|node| heartbeats.get(&node).is_some_and(can_lead))

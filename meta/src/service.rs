@@ -530,7 +530,7 @@ impl Running {
             if is_reached.load(Ordering::Relaxed) {
                 self.observed.note(NodeId(report.node), heartbeat_of(&report));
             }
-            self.timestamps.note_free_space(NodeId(report.node), report.disk_free_bytes);
+            self.timestamps.note_free_space(NodeId(report.node), heartbeat_of(&report).usable_bytes());
             self.compare_time_zone_rules(&report);
             let give_back = self.observed.take_order(NodeId(report.node)).map(wire::node_order::Order::GiveBack);
             self.observed.reports().insert(NodeId(report.node), report);

@@ -22,6 +22,10 @@ impl DiskSpace {
     /// When the path does not exist.
     pub fn of(path: &Path) -> io::Result<Self> {
         let figures = statvfs(path)?;
+        if figures.blocks() == 0 {
+            // ramfs and some FUSE file systems report no size. Only a failed write shows that they are full.
+            return Ok(Self { free_bytes: u64::MAX, ..Self::default() });
+        }
         let free_blocks = if geteuid().is_root() { figures.blocks_free() } else { figures.blocks_available() };
         let used_blocks = figures.blocks().saturating_sub(figures.blocks_free());
         let block_bytes = figures.fragment_size();
