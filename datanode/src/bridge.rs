@@ -1,6 +1,6 @@
 //! The bridge between tokio and the shards: the only file that knows both runtimes.
 //!
-//! A shard is a thread with a glommio executor. The state that it owns (`S`) never leaves it.
+//! A shard is a thread with an event loop. The state that it owns (`S`) never leaves it.
 //! Requests arrive through one bounded inbox as closures over `S`, and each runs as a task of its own. Answers return
 //! through oneshot channels. A request that panics gets an error as its answer. A thread that panics ends the process,
 //! since its state is lost.
@@ -9,6 +9,7 @@ use std::any::Any;
 use std::future::Future;
 use std::os::unix::thread::JoinHandleExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -17,8 +18,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 use meridian_engine::pace;
+use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
+use meridian_engine::pace::executor::{Queue, QueueLatency};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{Refusal, ShardId};
 use nix::sched::{CpuSet, sched_getaffinity};
@@ -44,9 +46,24 @@ const CONTROL_MESSAGES_MAX: usize = 64;
 const REPLICATION_MESSAGES_MAX: usize = 64;
 /// Longest wait for room in the mailbox before a request is refused.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
-/// Registered I/O buffers per ring. They are pinned, and an executor has three rings: 2 shards x 3 x 1 MiB. Further
-/// buffers are allocated.
-const IO_MEMORY_BYTES: usize = 1 << 20;
+/// Shares of the core for the write lane, and as many for scans.
+const LANE_SHARES: usize = 1000;
+
+/// The configuration of a shard's thread.
+pub struct ShardThread {
+    pub shard: ShardId,
+    pub shard_count: u16,
+    pub event_loop: LoopChoice,
+    /// The directory of the shard's files, if it has any.
+    pub directory: Option<PathBuf>,
+}
+
+#[cfg(test)]
+impl ShardThread {
+    pub(crate) fn for_test() -> Self {
+        Self { shard: ShardId(0), shard_count: 1, event_loop: LoopChoice::from_environment(), directory: None }
+    }
+}
 
 /// The task queue of a shard in which a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +112,7 @@ struct Mailbox<S> {
     tiered_scans: Arc<Semaphore>,
     scans_open: Arc<Semaphore>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    fallback_reason: Option<String>,
 }
 
 impl<S> Clone for ShardHandle<S> {
@@ -153,12 +171,11 @@ impl<T> Future for Answer<T> {
     }
 }
 
-/// Starts the thread of one of `shard_count` shards. `open` runs on it first and creates the state that the shard owns.
+/// Starts the thread of a shard. `open` runs on it first and creates the state that the shard owns.
 ///
 /// # Errors
-/// The error of `open`, or the reason why there is no executor. Call `probe_io_uring` first: without io_uring, creating
-/// an executor panics.
-pub async fn start_shard<S, R, O, Fut>(shard: ShardId, shard_count: u16, open: O) -> Result<(ShardHandle<S>, R), String>
+/// The error of `open`, or the reason why the demanded event loop cannot be used.
+pub async fn start_shard<S, R, O, Fut>(options: ShardThread, open: O) -> Result<(ShardHandle<S>, R), String>
 where
     S: Clone + 'static,
     R: Send + 'static,
@@ -168,21 +185,19 @@ where
     let (inbox, messages) =
         flume::bounded(MAILBOX_MESSAGES_MAX + SCANS_MAX + REPLICATION_MESSAGES_MAX + CONTROL_MESSAGES_MAX);
     let (opened, opening) = oneshot::channel();
-    let granted = std::thread::available_parallelism().map_or(0, usize::from);
-    let placement =
-        pick_core(shard, shard_count, &allowed_cores(), granted).map_or(Placement::Unbound, Placement::Fixed);
+    let shard = options.shard;
     let thread = std::thread::Builder::new()
         .name(format!("shard-{shard}"))
         .stack_size(STACK_BYTES)
         .spawn(move || {
-            let run = AssertUnwindSafe(|| run_executor(shard, placement, open, messages, opened));
+            let run = AssertUnwindSafe(|| run_event_loop(&options, open, messages, opened));
             if let Err(panic) = catch_unwind(run) {
                 let reason = panic_message(panic.as_ref());
                 end_process(&format!("shard {shard} panicked: {reason}"));
             }
         })
         .map_err(|error| format!("could not start the thread of shard {shard}: {error}"))?;
-    let report = opening.await.map_err(|_| format!("the thread of shard {shard} ended"))??;
+    let (report, fallback_reason) = opening.await.map_err(|_| format!("the thread of shard {shard} ended"))??;
     let mailbox = Mailbox {
         shard,
         inbox,
@@ -192,6 +207,7 @@ where
         tiered_scans: Arc::new(Semaphore::new(TIERED_SCANS_MAX)),
         scans_open: Arc::new(Semaphore::new(SCANS_OPEN_MAX)),
         thread: Mutex::new(Some(thread)),
+        fallback_reason,
     };
     Ok((ShardHandle(Arc::new(mailbox)), report))
 }
@@ -208,6 +224,12 @@ impl<S: Clone + 'static> ShardHandle<S> {
     #[must_use]
     pub fn shard(&self) -> ShardId {
         self.0.shard
+    }
+
+    /// Why the shard has fallen back to the portable loop, and how it would get io_uring.
+    #[must_use]
+    pub fn fallback_reason(&self) -> Option<&str> {
+        self.0.fallback_reason.as_deref()
     }
 
     /// Sends a request and waits for its answer. The request continues if the caller stops waiting.
@@ -365,57 +387,41 @@ impl<S: Clone + 'static> ShardHandle<S> {
 }
 
 /// The main function of a shard's thread.
-fn run_executor<S, R, O, Fut>(
-    shard: ShardId,
-    placement: Placement,
+fn run_event_loop<S, R, O, Fut>(
+    options: &ShardThread,
     open: O,
     messages: flume::Receiver<Message<S>>,
-    opened: oneshot::Sender<Result<R, String>>,
+    opened: oneshot::Sender<Result<(R, Option<String>), String>>,
 ) where
     S: Clone + 'static,
     R: Send + 'static,
     O: FnOnce() -> Fut + Send + 'static,
     Fut: Future<Output = Result<(S, R), String>> + 'static,
 {
-    let executor = LocalExecutorBuilder::new(placement)
-        .name("shard")
-        .io_memory(IO_MEMORY_BYTES)
-        .preempt_timer(pace::PREEMPT_TIMER)
-        .spin_before_park(Duration::ZERO)
-        .make();
-    let executor = match executor {
-        Ok(executor) => executor,
-        Err(error) => {
+    let core = pick_core(options.shard, options.shard_count, &allowed_cores(), core_count());
+    let event_loop = match EventLoop::create(options.event_loop, options.directory.as_deref(), core) {
+        Ok(event_loop) => event_loop,
+        Err(reason) => {
             // Sending fails only if the caller of `start_shard` has given up.
-            let _ = opened.send(Err(format!("could not start the executor of shard {shard}: {error}")));
+            let _ = opened.send(Err(reason));
             return;
         }
     };
-    executor.run(async move {
-        let queues = Queues::create();
-        pace::begin();
-        // The shard's main task runs in the write lane, and so do the tasks that the engine spawns.
-        let life = glommio::spawn_local_into(live(open, messages, opened, queues), queues.write);
-        life.expect("the queue was made above").await;
+    let fallback_reason = event_loop.fallback_reason().map(str::to_owned);
+    let open = || async { open().await.map(|(owned, report)| (owned, (report, fallback_reason))) };
+    event_loop.run(async move {
+        let queues = Queues {
+            write: Queue::new("write", LANE_SHARES, QueueLatency::Urgent),
+            scan: Queue::new("scan", LANE_SHARES, QueueLatency::Relaxed),
+        };
+        queues.write.spawn(live(open, messages, opened, queues)).await;
     });
 }
 
 #[derive(Clone, Copy)]
 struct Queues {
-    write: TaskQueueHandle,
-    scan: TaskQueueHandle,
-}
-
-impl Queues {
-    fn create() -> Self {
-        let executor = glommio::executor();
-        let shares = Shares::Static(1000);
-        Self {
-            // `Latency::Matters` lets a wake-up from another thread interrupt long work. The preempt timer is off.
-            write: executor.create_task_queue(shares.clone(), Latency::Matters(pace::PREEMPT_TIMER), "write"),
-            scan: executor.create_task_queue(shares, Latency::NotImportant, "scan"),
-        }
-    }
+    write: Queue,
+    scan: Queue,
 }
 
 async fn live<S, R, O, Fut>(
@@ -450,8 +456,7 @@ async fn live<S, R, O, Fut>(
                 queues.scan
             }
         };
-        let task = glommio::spawn_local_into(job(owned.clone()), queue);
-        task.expect("queues live as long as the shard").detach();
+        queue.spawn(job(owned.clone())).detach();
     }
 }
 
@@ -469,10 +474,10 @@ fn allowed_cores() -> Vec<usize> {
     (0..CpuSet::count()).filter(|core| set.is_set(*core) == Ok(true)).collect()
 }
 
-/// Number of cores that this process may use, at least 1.
+/// Number of cores that this process may use by its affinity mask and its CPU quota, at least 1.
 #[must_use]
 pub fn core_count() -> usize {
-    allowed_cores().len().max(1)
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn stopping(shard: ShardId) -> Refusal {
@@ -506,7 +511,7 @@ mod tests {
     use super::*;
 
     async fn counter() -> ShardHandle<Rc<Cell<u64>>> {
-        start_shard(ShardId(0), 1, || async { Ok((Rc::new(Cell::new(0)), ())) }).await.unwrap().0
+        start_shard(ShardThread::for_test(), || async { Ok((Rc::new(Cell::new(0)), ())) }).await.unwrap().0
     }
 
     async fn stop(handle: &ShardHandle<Rc<Cell<u64>>>) {
@@ -658,7 +663,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_that_cannot_open_says_why() {
         let open = || async { Err::<(Rc<Cell<u64>>, ()), _>("no such folder".to_owned()) };
-        let error = start_shard(ShardId(0), 1, open).await.err().unwrap();
+        let error = start_shard(ShardThread::for_test(), open).await.err().unwrap();
         assert_eq!(error, "no such folder");
     }
 

@@ -59,14 +59,14 @@ mod grpc;
 mod retire;
 mod orders;
 mod handover;
-mod probe;
 mod node;
 mod set_aside;
 mod settle;
 
+pub use meridian_engine::pace::event_loop::LoopChoice;
+pub use meridian_engine::pace::probe::probe_io_uring;
 pub use node::{DataNode, DataNodeError, DataNodeOptions, SCAN_BYTES_MAX_DEFAULT};
 pub use orders::HEARTBEAT;
-pub use probe::probe_io_uring;
 pub use recovery::RecoveryService;
 pub use replication::ReplicationOptions;
 pub use tier::TierOptions;

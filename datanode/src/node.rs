@@ -11,6 +11,7 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
+use meridian_engine::pace::event_loop::LoopChoice;
 use meridian_engine::{EngineError, Objects, Shard, ShardOptions};
 use meridian_proto::command::Command;
 use meridian_proto::era::OlderCatalog;
@@ -22,18 +23,18 @@ use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
 use meridian_store::Locations;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
+use crate::bridge::{Lane, ShardHandle, ShardThread, core_count, end_process, start_shard};
 use crate::handover::Handover;
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
 use crate::images::ImagesService;
 use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
 use crate::orders::{Reporter, Sweeper};
-use crate::probe::{probe_io_uring, raise_open_files};
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
@@ -49,6 +50,8 @@ const DRAIN_WAIT: Duration = Duration::from_secs(10);
 /// Default for the memory that all scans of a shard share.
 pub const SCAN_BYTES_MAX_DEFAULT: usize = 256 << 20;
 
+/// Assumed limit of open files when it cannot be read: the default of Linux.
+const OPEN_FILES_UNKNOWN: u64 = 1024;
 /// Least number of segments that a shard may keep open, however low the process's limit for open files is.
 const SEGMENTS_OPEN_MIN: usize = 64;
 /// Most segments that a shard may keep open. Beyond this number the memory for their footers is the limit.
@@ -63,6 +66,7 @@ pub struct DataNodeOptions {
     pub name: String,
     /// Number of shards; 0 for one per core. A folder that was used before keeps its number.
     pub shards: u16,
+    pub event_loop: LoopChoice,
     pub cluster: Cluster,
     pub cluster_id: ClusterId,
     /// The id that the catalog gave the node when it joined.
@@ -98,8 +102,6 @@ pub struct DataNodeOptions {
 /// Why a data node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum DataNodeError {
-    #[error("{0}")]
-    IoUring(String),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("{0}")]
@@ -144,7 +146,6 @@ impl DataNode {
     }
 
     async fn open(mut options: DataNodeOptions) -> Result<Self, DataNodeError> {
-        probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
         let seen = seen::read(folder.path())?;
         let tier = options.tier.clone().map(|tier| Tier::new(tier, options.cluster_id, &options.directory));
@@ -482,16 +483,31 @@ async fn start_shards(options: &DataNodeOptions, tier: Option<&Tier>, count: u16
     let started = (0..count).map(|shard| {
         let objects = tier.map(|tier| Arc::new(tier.clone()) as Arc<dyn Objects>);
         let shard_options = ShardOptions { open_files_max, objects, ..shard_options(options, ShardId(shard)) };
+        let directory = Some(shard_options.directory.clone());
+        let thread =
+            ShardThread { shard: ShardId(shard), shard_count: count, event_loop: options.event_loop, directory };
         async move {
             let open = move || async move { Shard::open(shard_options).await.map_err(open_failure) };
-            let (handle, report) = start_shard(ShardId(shard), count, open).await.map_err(DataNodeError::Shard)?;
+            let (handle, report) = start_shard(thread, open).await.map_err(DataNodeError::Shard)?;
             info!(shard, ?report, "shard opened");
             end_with(&handle).await?;
             Ok::<_, DataNodeError>((handle, report.cut.is_some()))
         }
     });
     let (shards, cuts): (Vec<_>, Vec<bool>) = try_join_all(started).await?.into_iter().unzip();
+    log_event_loop(options.event_loop, &shards);
     Ok((shards, if cuts.contains(&true) { LogEnd::Unreadable } else { LogEnd::Whole }))
+}
+
+fn log_event_loop(choice: LoopChoice, shards: &[ShardHandle<Shard>]) {
+    let reasons: Vec<_> = shards.iter().filter_map(ShardHandle::fallback_reason).collect();
+    match reasons.first() {
+        Some(reason) => {
+            warn!("{} of {} shards run on the portable event loop, since {reason}", reasons.len(), shards.len())
+        }
+        None if choice == LoopChoice::Portable => info!("shards run on the portable event loop, by `data.event_loop`"),
+        None => info!("shards run on io_uring"),
+    }
 }
 
 /// Ends the process when a shard's log can no longer be trusted, as after a failed sync. A sync is never retried.
@@ -529,6 +545,12 @@ fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     }
     shard_options.scan_bytes_max = options.scan_bytes_max;
     shard_options
+}
+
+/// The number of files that this process may have open. Raises the soft limit to the hard limit first.
+fn raise_open_files() -> u64 {
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return OPEN_FILES_UNKNOWN };
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
 }
 
 /// Number of segments that a shard may keep open. Half of the process's open files are left for logs and sockets.

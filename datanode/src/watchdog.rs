@@ -164,14 +164,14 @@ fn sync_block(probe: &mut Option<File>, directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bridge::start_shard;
+    use crate::bridge::{ShardThread, start_shard};
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_hangs_until_it_answers_and_fails_the_check_from_the_start() {
         let folder = tempfile::tempdir().unwrap();
-        let shard = start_shard(ShardId(0), 1, || async { Ok(((), ())) }).await.unwrap().0;
+        let shard = start_shard(ShardThread::for_test(), || async { Ok(((), ())) }).await.unwrap().0;
         let watchdog = |hung_after| Arc::new(Watchdog::new(vec![shard.clone()], folder.path().into(), hung_after));
         let patient = watchdog(PATIENCE);
         assert_eq!(patient.check().await, Ok(()));
@@ -197,7 +197,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_that_computes_is_silent_but_not_hung() {
-        let shard = start_shard(ShardId(0), 1, || async { Ok(((), ())) }).await.unwrap().0;
+        let shard = start_shard(ShardThread::for_test(), || async { Ok(((), ())) }).await.unwrap().0;
         let watchdog = Arc::new(Watchdog::new(vec![shard.clone()], PathBuf::new(), Duration::from_secs(1)));
         let (release, released) = flume::bounded::<()>(0);
         let compute = |()| async move {

@@ -128,23 +128,8 @@ const IMPORTERS: &[(&str, &[&str])] = &[
     ("object_store", &["store"]),
     ("jiff", &["proto/src/zone"]),
     ("pgwire", &["planner/src/gateway/pg"]),
-    // The disk, the shard's loop and its pace; the bridge starts the executors.
-    (
-        "glommio",
-        &[
-            "datanode/engine/src/disk",
-            "datanode/engine/src/shard",
-            "datanode/engine/src/pace",
-            "datanode/engine/src/testing",
-            "datanode/engine/tests",
-            "datanode/src/bridge",
-            "benches/src/engine",
-        ],
-    ),
+    ("glommio", &["datanode/engine/src/disk", "datanode/engine/src/pace/"]),
 ];
-
-/// The only place that may name both runtimes.
-const BRIDGE: &str = "datanode/src/bridge";
 
 /// Words that the glossary of STYLE.md leaves to others, as parts of identifiers.
 const FOREIGN_WORDS: &[&str] = &[
@@ -237,7 +222,7 @@ fn outside_crates_are_named_where_they_belong() {
                 faults.push(format!("names {name}"));
             }
         }
-        if source.names_crate("tokio") && source.names_crate("glommio") && !path.starts_with(BRIDGE) {
+        if source.names_crate("tokio") && source.names_crate("glommio") {
             faults.push("names both runtimes".to_owned());
         }
         faults

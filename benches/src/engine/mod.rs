@@ -11,23 +11,15 @@ pub mod wal;
 
 use std::future::Future;
 
-use glommio::{LocalExecutorBuilder, Placement};
-use meridian_engine::pace;
+use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
 
 use crate::ingest::Error;
 
-/// Registered buffers of the executor, the same as in a node.
-const IO_MEMORY_BYTES: usize = 1 << 20;
-
 /// Runs a measurement on this thread, on the same kind of executor as a shard has.
 fn on_executor<T>(measure: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound)
-        .io_memory(IO_MEMORY_BYTES)
-        .preempt_timer(pace::PREEMPT_TIMER)
-        .make()
-        .map_err(|error| format!("could not start an executor: {error}"))?;
-    executor.run(async {
-        pace::begin();
-        measure.await
-    })
+    let event_loop = EventLoop::create(LoopChoice::from_environment(), None, None)?;
+    if let Some(reason) = event_loop.fallback_reason() {
+        eprintln!("measuring on the portable event loop: {reason}");
+    }
+    event_loop.run(measure)
 }

@@ -1,16 +1,21 @@
-//! Files as the engine sees them: block-aligned direct writes, reads anywhere, explicit syncs. [`glommio`] is the real
+//! Files as the engine sees them: block-aligned direct writes, reads anywhere, explicit syncs. [`local`] is the real
 //! disk, [`simulated`] one in memory that tears, fails and rots from a seed.
 //!
 //! Nothing is durable before [`DiskFile::sync`] (contents and size) and [`Disk::sync_directory`] (names) returned.
 
-pub mod glommio;
+mod io_threads;
+
+mod glommio;
+mod portable;
+
+pub mod local;
 pub mod simulated;
 
 use std::io;
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Range};
 use std::path::{Path, PathBuf};
 
-pub use glommio::GlommioDisk;
+pub use local::LocalDisk;
 pub use simulated::SimulatedDisk;
 
 /// Unit of writes: positions and lengths are multiples of it. Covers devices with sectors of 512 and 4096 bytes.
@@ -89,6 +94,10 @@ pub trait DiskFile: 'static {
 /// Memory that direct writes accept. Its length is a multiple of [`BLOCK_BYTES`]; fresh memory is not zeroed.
 pub struct AlignedBuffer(::glommio::io::DmaBuffer);
 
+// SAFETY: only a ring's own buffers are tied to a thread. This one always comes from the global allocator, and has no
+// other owner.
+unsafe impl Send for AlignedBuffer {}
+
 impl AlignedBuffer {
     /// At least `bytes` long, rounded up to whole blocks. Its contents are unspecified.
     #[must_use]
@@ -130,6 +139,8 @@ impl DerefMut for AlignedBuffer {
 /// Bytes that were read.
 pub enum ReadBuffer {
     Direct(::glommio::io::ReadResult),
+    /// Whole blocks, and the part of them that was asked for.
+    Blocks(AlignedBuffer, Range<usize>),
     Heap(Vec<u8>),
 }
 
@@ -139,6 +150,7 @@ impl Deref for ReadBuffer {
     fn deref(&self) -> &[u8] {
         match self {
             Self::Direct(result) => result,
+            Self::Blocks(blocks, range) => &blocks[range.clone()],
             Self::Heap(bytes) => bytes,
         }
     }
@@ -174,4 +186,10 @@ pub async fn replace<D: Disk>(disk: &D, directory: &Path, name: &str, bytes: &[u
     file.sync().await?;
     disk.rename(&temporary, &directory.join(name)).await?;
     disk.sync_directory(directory).await
+}
+
+/// The block that contains a position, and the offset within it.
+fn split(position: u64) -> (u64, usize) {
+    let skip = position % BLOCK_BYTES as u64;
+    (position - skip, skip as usize)
 }

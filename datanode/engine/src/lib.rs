@@ -1,7 +1,7 @@
 //! The storage engine of one shard. A write becomes a record of its chunk's log (`replica`) in the shard's WAL (`wal`),
 //! and is acknowledged once all in-sync replicas synced it. Its rows enter the chunk's memtable (`memtable`). A flush
 //! turns them into a segment (`segment`) that the chunk's manifest (`manifest`) names. Old segments may move to the
-//! tier (`objects`). [`shard`] drives all of this on one glommio executor; nothing here knows tokio, DataFusion or SQL.
+//! tier (`objects`). [`shard`] drives all of this on one event loop; nothing here knows tokio, DataFusion or SQL.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -49,7 +49,7 @@ pub mod arbitrary;
 mod testing;
 
 pub use deletion::DeletedRows;
-pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
+pub use disk::{Disk, DiskError, DiskFile, LocalDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use index::Indexes;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};

@@ -7,6 +7,9 @@
 //! of its own.
 
 pub mod executor;
+pub mod probe;
+
+pub mod event_loop;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -17,7 +20,7 @@ use std::time::{Duration, Instant};
 use futures::future::{Either, select};
 
 /// For the builder of a shard's executor, and as the latency of its queues: never fires.
-pub const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
+const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
 /// Longest time that long work runs before the executor polls its rings. A finished write of the log may stay unnoticed
 /// for this long.
 const SLICE: Duration = Duration::from_micros(250);
@@ -64,7 +67,7 @@ pub fn is_awaited() -> bool {
     WRITES.get() > 0
 }
 
-/// Begins a slice. From the first one on, [`breathe`] yields on this thread. To be called within its executor.
+/// Begins a slice. From the first one on, [`breathe`] yields on this thread.
 pub fn begin() {
     SLICE_START.set(Some(Instant::now()));
 }
@@ -97,7 +100,7 @@ async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     std::thread::yield_now();
     // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
     // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
-    glommio::timer::sleep(rest(slice)).await;
+    executor::sleep(rest(slice)).await;
     if SLICE_START.get() == Some(start) {
         begin();
     }
@@ -171,7 +174,7 @@ mod tests {
             let tasks: Vec<_> = (0..3)
                 .map(|_| {
                     let fired = Rc::clone(&fired);
-                    glommio::spawn_local(async move {
+                    testing::spawn(async move {
                         while !fired.get() {
                             work();
                             breathe().await;
@@ -179,7 +182,7 @@ mod tests {
                     })
                 })
                 .collect();
-            glommio::timer::sleep(Duration::from_millis(2)).await;
+            executor::sleep(Duration::from_millis(2)).await;
             fired.set(true);
             for task in tasks {
                 task.await;
@@ -192,7 +195,7 @@ mod tests {
         // A busy machine blocks the thread between two polls, too.
         testing::run(async {
             for _ in 0..50 {
-                let task = glommio::spawn_local(async { std::thread::sleep(Duration::from_millis(1)) });
+                let task = testing::spawn(async { std::thread::sleep(Duration::from_millis(1)) });
                 breathe().await;
                 task.await;
             }

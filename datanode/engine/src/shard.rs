@@ -65,7 +65,6 @@ use std::rc::Rc;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
-use glommio::Latency;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TableId, TransactionId, Ts};
 
 use self::budget::ScanBudget;
@@ -81,12 +80,11 @@ use self::memory::WriteMemory;
 use self::outbox::Outbox;
 use self::residence::Removals;
 use crate::deletion::DeletedRows;
-use crate::disk::{Disk, GlommioDisk};
+use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::Indexes;
 use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
-use crate::pace::PREEMPT_TIMER;
-use crate::pace::executor::{Queue, Task};
+use crate::pace::executor::{Queue, QueueLatency, Task};
 use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role, Undo};
 use crate::scan::Scan;
 use crate::wal::Wal;
@@ -114,7 +112,7 @@ const REWRITE_SHARES: usize = 100;
 
 /// Handle of a shard. Clones are the same shard. When the last one is dropped without [`Shard::close`], the shard's
 /// tasks are cancelled where they stand, as in a crash.
-pub struct Shard<D: Disk = GlommioDisk>(Rc<Handle<D>>);
+pub struct Shard<D: Disk = LocalDisk>(Rc<Handle<D>>);
 
 impl<D: Disk> Clone for Shard<D> {
     fn clone(&self) -> Self {
@@ -160,9 +158,9 @@ impl<D: Disk> Shard<D> {
         options.wal_bytes_max = options.wal_bytes_max.max(4 * options.wal_file_bytes as u64);
         let due = Rc::<Due>::default();
         let recovered = recovery::recover(&disk, &options, &due).await?;
-        let commits = Queue::new("commit", COMMIT_SHARES, Latency::Matters(PREEMPT_TIMER));
-        let flushes = Queue::new("flush", FLUSH_SHARES, Latency::NotImportant);
-        let rewrites = Queue::new("rewrite", REWRITE_SHARES, Latency::NotImportant);
+        let commits = Queue::new("commit", COMMIT_SHARES, QueueLatency::Urgent);
+        let flushes = Queue::new("flush", FLUSH_SHARES, QueueLatency::Relaxed);
+        let rewrites = Queue::new("rewrite", REWRITE_SHARES, QueueLatency::Relaxed);
         let inner = Rc::new(Inner {
             opened: Rc::new(OpenSegments::new(
                 options.open_bytes_max,

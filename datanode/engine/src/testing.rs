@@ -4,26 +4,27 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use glommio::{LocalExecutorBuilder, Placement};
+use crate::pace::event_loop::{EventLoop, LoopChoice};
+use crate::pace::executor::{self, Queue, QueueLatency, Task};
 
-use crate::pace;
-
-/// Runs a test on a shard's kind of executor.
+/// Runs a test on the event loop that a shard would get in this environment.
 pub fn run<T>(test: impl Future<Output = T>) -> T {
-    LocalExecutorBuilder::new(Placement::Unbound)
-        .io_memory(1 << 20)
-        .preempt_timer(pace::PREEMPT_TIMER)
-        .make()
-        .expect("io_uring is allowed here")
-        .run(async {
-            pace::begin();
-            test.await
-        })
+    run_on(LoopChoice::from_environment(), test)
+}
+
+pub fn run_on<T>(choice: LoopChoice, test: impl Future<Output = T>) -> T {
+    let directory = tempfile::tempdir().unwrap();
+    EventLoop::create(choice, Some(directory.path()), None).unwrap().run(Box::pin(test))
+}
+
+/// Starts a task beside the test.
+pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+    Queue::new("test", 1000, QueueLatency::Relaxed).spawn(future)
 }
 
 /// Pause between two looks at a condition. A plain yield would keep the executor from its timers.
 pub async fn tick() {
-    glommio::timer::sleep(Duration::from_micros(200)).await;
+    executor::sleep(Duration::from_micros(200)).await;
 }
 
 /// With `MERIDIAN_WRITE_CORPUS=1`, adds the bytes to the corpus of a fuzz target, as a seed.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::{join, try_join_all};
 use futures::{FutureExt, StreamExt, stream};
 use meridian_engine::objects::is_object;
-use meridian_engine::{Answer, Capture, ChunkForm, GlommioDisk, ImageFacts, Shard};
+use meridian_engine::{Answer, Capture, ChunkForm, ImageFacts, LocalDisk, Shard};
 use meridian_proto::wire::image_report::News;
 use meridian_proto::wire::{ChunkImage, ImageSegment};
 use meridian_proto::{
@@ -182,7 +182,7 @@ impl Call {
         Ok(())
     }
 
-    async fn capture(&self, shard: &Shard, begun: &Begun) -> Result<(Capture<GlommioDisk>, ChunkImage), Refusal> {
+    async fn capture(&self, shard: &Shard, begun: &Begun) -> Result<(Capture<LocalDisk>, ChunkImage), Refusal> {
         let (asked, snapshot) = (&begun.asked, self.snapshot);
         let capture = shard.capture(ChunkId(asked.chunk), Epoch(asked.epoch), snapshot, &begun.resolved).await?;
         let facts = capture.facts();
@@ -264,7 +264,7 @@ impl Call {
 }
 
 /// Reads the segments that the store lacks, until nobody takes them. Runs on the shard.
-async fn send(capture: Capture<GlommioDisk>, image: ChunkImage, outgoing: &flume::Sender<Outgoing>) {
+async fn send(capture: Capture<LocalDisk>, image: ChunkImage, outgoing: &flume::Sender<Outgoing>) {
     /// Reads of 512 KiB that wait while a part is written.
     const READS_AHEAD: usize = 16;
     let unsent = image.segments.iter().zip(capture.facts().segments).filter(|(segment, _)| segment.object.is_none());

@@ -9,7 +9,7 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{CatalogView, Channels, Cluster, Fragment, PlanObject, ScanPart, ScanStream};
-use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, ReplicationOptions, SCAN_BYTES_MAX_DEFAULT};
+use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, LoopChoice, ReplicationOptions, SCAN_BYTES_MAX_DEFAULT};
 use meridian_fragment::{ChunkScanExec, FRAGMENT_VERSION, encode};
 use meridian_meta::{Bootstrap, Member, MemberOptions};
 use meridian_proto::catalog::{Cell, Chunk, NodeRole, Table};
@@ -90,6 +90,7 @@ impl Lab {
             address: DATA_ADDRESS.to_owned(),
             name: "dn1".to_owned(),
             shards: self.shards,
+            event_loop: LoopChoice::from_environment(),
             cluster: self.cluster.clone(),
             cluster_id: self.cluster_id,
             node: self.node,

@@ -128,7 +128,10 @@ impl Drop for StoppedThread {
 pub fn program(name: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(name);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MERIDIAN_")) {
-        command.env_remove(name);
+        // A run tests the event loop that its environment names.
+        if name != "MERIDIAN_DATA__EVENT_LOOP" {
+            command.env_remove(name);
+        }
     }
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
     command.stdin(Stdio::null()).process_group(0);

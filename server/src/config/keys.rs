@@ -1,5 +1,7 @@
 //! The list of keys: name, form, default and meaning. `config show` and error messages use it.
 
+use meridian_datanode::LoopChoice;
+
 /// One key of the configuration.
 #[derive(Debug)]
 pub struct Key {
@@ -199,7 +201,18 @@ pub const KEYS: &[Key] = &[
         default: "127.0.0.1:5436",
         meaning: "HTTP: /, /health/live, /health/ready, /metrics, /version",
     },
-    Key { name: "data.shards", form: Form::Count, default: "0", meaning: "shards of a data node; 0: one per core" },
+    Key {
+        name: "data.shards",
+        form: Form::Count,
+        default: "0",
+        meaning: "shards of a data node; 0: one per core, within the CPU quota",
+    },
+    Key {
+        name: "data.event_loop",
+        form: Form::Choice(LoopChoice::NAMES),
+        default: "auto",
+        meaning: "event loop of the shards; auto: io_uring where it works, else portable",
+    },
     Key {
         name: "data.memtable",
         form: Form::Bytes,

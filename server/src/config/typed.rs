@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_datanode::{ReplicationOptions, TierOptions};
+use meridian_datanode::{LoopChoice, ReplicationOptions, TierOptions};
 use meridian_store::Locations;
 
 use super::layers::{Origin, Settings};
@@ -50,6 +50,7 @@ pub struct Config {
     pub admin_listen: String,
     /// Number of shards; 0 for one per core.
     pub shards: u16,
+    pub event_loop: LoopChoice,
     pub memory_wait: Duration,
     pub history: Duration,
     pub commit_history: Duration,
@@ -133,6 +134,7 @@ impl Config {
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
+            event_loop: LoopChoice::from_name(&settings.text("data.event_loop")),
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
             commit_history: Duration::from_millis(settings.count("data.commit_history")),

@@ -217,9 +217,9 @@ impl Node {
 
 fn own_binary() -> std::io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    // The user's own configuration must not affect the demo's nodes.
+    // The user's own configuration must not affect the demo's nodes, except for the event loop.
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("MERIDIAN_") {
+        if name.to_string_lossy().starts_with("MERIDIAN_") && name != meridian_datanode::LoopChoice::VARIABLE {
             command.env_remove(name);
         }
     }

@@ -26,6 +26,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         address: node.addresses.cluster_advertised.clone(),
         name: node.config.name.clone(),
         shards: node.config.shards,
+        event_loop: node.config.event_loop,
         cluster,
         cluster_id,
         node: id,

@@ -89,7 +89,7 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
     security::confine();
     let channels = Channels::with_credentials(security::credentials(&config)?);
     let admission = config.role.has_access().then(|| security::admission(&config)).transpose()?;
-    if config.role.has_data() {
+    if config.role.has_data() && config.event_loop == meridian_datanode::LoopChoice::IoUring {
         meridian_datanode::probe_io_uring().map_err(Failure::failed)?;
     }
     // The ports are bound before the folder is opened: a start that fails here leaves the folder unchanged.

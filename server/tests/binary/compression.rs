@@ -180,6 +180,9 @@ async fn a_kill_while_chunks_are_rewritten_leaves_every_row_once() {
         let rewriting = tokio::spawn(async move { sql.try_rows(rewrite).await.map(|rows| rows.len()) });
         tokio::time::sleep(Duration::from_millis(5 + 23 * round)).await;
         node.kill();
+        if round % 2 == 1 {
+            node.switch_event_loop();
+        }
         // Answered in full before the kill, or an error; never half an answer taken for a whole one.
         if let Ok(rows) = rewriting.await.unwrap() {
             assert_eq!(rows, 12, "round {round}");

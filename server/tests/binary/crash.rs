@@ -1,4 +1,5 @@
-//! `kill -9` under load: every acknowledged row is there afterwards, once.
+//! `kill -9` under load: every acknowledged row is there afterwards, once. Data nodes change their event loop at each
+//! restart, so both loops are killed, and each recovers the files of the other.
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +14,10 @@ const WHILE_A_NODE_IS_GONE: &[&str] = &["57P01", "57P02", "57P03", "08007", "400
 async fn a_killed_node_keeps_every_acknowledged_row() {
     let mut node = Node::start_with(&["--set", "data.memtable=1MiB"]);
     let load = Loader::start(&[node.sql_port()], 4).await;
-    for _ in 0..3 {
+    for _ in 0..4 {
         load.wait_acknowledged(40).await;
         node.kill();
+        node.switch_event_loop();
         node.run();
         node.wait_ready();
     }
@@ -32,9 +34,10 @@ async fn killed_data_nodes_keep_every_acknowledged_row() {
     let mut cluster = Cluster::start(3, 3);
     let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
     let load = Loader::start(&ports, 3).await;
-    for position in [0, 1, 2] {
+    for position in [0, 1, 2, 0] {
         load.wait_acknowledged(15).await;
         cluster.data[position].kill();
+        cluster.data[position].switch_event_loop();
         tokio::time::sleep(Duration::from_millis(200)).await;
         cluster.data[position].run();
         cluster.data[position].wait_ready();
@@ -72,6 +75,7 @@ async fn a_cluster_killed_as_a_whole_keeps_every_acknowledged_row() {
     for _ in 0..2 {
         load.wait_acknowledged(20).await;
         cluster.kill_all();
+        cluster.data.iter_mut().for_each(Node::switch_event_loop);
         cluster.run_all();
     }
     load.wait_acknowledged(10).await;

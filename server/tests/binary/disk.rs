@@ -1,6 +1,5 @@
-//! Folders, ports and kernels that refuse.
+//! Directories and ports that refuse.
 
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -153,40 +152,8 @@ async fn files_of_a_newer_format_are_refused_by_name_and_untouched() {
     assert_eq!(node.connect().await.one("SELECT count(filler) FROM t").await, "10000");
 }
 
-#[test]
-fn a_kernel_that_forbids_io_uring_is_told_with_what_to_change() {
-    let mut node = Node::start();
-    assert_eq!(node.stop(), Some(0));
-    let before = snapshot(node.folder());
-    let mut command = node.command();
-    // SAFETY: two system calls between fork and exec, on memory that lives in the closure.
-    unsafe { command.pre_exec(forbid_io_uring) };
-    let output = run(command);
-    assert_eq!(output.code, Some(1), "{output:?}");
-    let line = output.error_line();
-    assert!(line.contains("io_uring") && line.contains("seccomp"), "{line}");
-    assert_eq!(snapshot(node.folder()), before, "untouched");
-}
-
-/// A seccomp filter as containers have it: `io_uring_setup` answers EPERM.
-fn forbid_io_uring() -> std::io::Result<()> {
-    // BPF: load the number of the system call; if it is io_uring_setup, answer EPERM, else allow.
-    let load = libc::sock_filter { code: 0x20, jt: 0, jf: 0, k: 0 };
-    let compare = libc::sock_filter { code: 0x15, jt: 0, jf: 1, k: libc::SYS_io_uring_setup as u32 };
-    let refuse = libc::sock_filter { code: 0x06, jt: 0, jf: 0, k: 0x0005_0000 | libc::EPERM as u32 };
-    let allow = libc::sock_filter { code: 0x06, jt: 0, jf: 0, k: 0x7fff_0000 };
-    let mut filter = [load, compare, refuse, allow];
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    // SAFETY: the kernel copies the program.
-    let failed = unsafe {
-        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0
-            || libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) != 0
-    };
-    if failed { Err(std::io::Error::last_os_error()) } else { Ok(()) }
-}
-
 /// The same command in a mount namespace of its own, after `setup` as root there. No root needed outside.
-fn in_namespace(command: &Command, setup: &str) -> Command {
+pub fn in_namespace(command: &Command, setup: &str) -> Command {
     let mut outer = Command::new("unshare");
     outer.args(["--map-root-user", "--mount", "sh", "-c", &format!("{setup} && exec \"$@\""), "sh"]);
     outer.arg(command.get_program()).args(command.get_args());

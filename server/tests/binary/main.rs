@@ -33,6 +33,7 @@ mod dialect_table;
 mod dialect_values;
 mod disk;
 mod drops;
+mod event_loops;
 mod explain;
 mod formats;
 mod function_errors;

@@ -1,5 +1,4 @@
-//! The real disk: O_DIRECT files over io_uring. Names are changed by blocking calls on the executor's helper thread.
-//! The ring offers only fdatasync of a folder, which does not promise to keep the names in it on ext4.
+//! Files of glommio's loop: O_DIRECT over io_uring.
 
 use std::fs;
 use std::io;
@@ -8,115 +7,30 @@ use std::rc::Rc;
 
 use glommio::io::{DmaFile, OpenOptions, ReadResult};
 
-use super::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile, ReadBuffer};
+use super::{AlignedBuffer, BLOCK_BYTES, DiskError, DiskFile, ReadBuffer, split};
+use crate::pace::probe::PROBE_NAME;
 
-const PROBE_NAME: &str = ".probe";
-
-/// The disk below one folder. Must be created and used inside a glommio executor.
-#[derive(Clone)]
-pub struct GlommioDisk(());
-
-impl GlommioDisk {
-    /// Creates the folder if it is missing, and settles how the device is read.
-    ///
-    /// glommio tests once per process whether a device can be polled, by a read from the first file opened on it. If
-    /// that file is new and empty, the read succeeds with nothing. glommio then concludes that polling works, and every
-    /// later read fails with EOPNOTSUPP. So the first file must have contents.
-    pub async fn open(directory: &Path) -> Result<Self, DiskError> {
-        let path = directory.join(PROBE_NAME);
-        let probe = path.clone();
-        blocking("make", directory, move || {
-            fs::create_dir_all(probe.parent().unwrap_or(Path::new("/")))?;
-            fs::write(&probe, [0; BLOCK_BYTES])
-        })
-        .await?;
-        let file = DmaFile::open(&path).await.map_err(|error| DiskError::of("open", &path, os_error(error)))?;
-        let read = file.read_at_aligned(0, BLOCK_BYTES).await;
-        let _ = file.close().await;
-        let removed = path.clone();
-        blocking("remove", &path, move || fs::remove_file(removed)).await?;
-        read.map_err(|error| DiskError::of("read", &path, os_error(error)))?;
-        Ok(Self(()))
-    }
-
-    async fn open_with(&self, path: &Path, create: bool) -> Result<GlommioFile, DiskError> {
-        let operation = if create { "create" } else { "open" };
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(create)
-            .truncate(create)
-            .dma_open(path)
-            .await
-            .map_err(|error| DiskError::of(operation, path, os_error(error)))?;
-        Ok(GlommioFile { file, path: path.to_owned() })
-    }
-}
-
-impl Disk for GlommioDisk {
-    type File = GlommioFile;
-
-    async fn create(&self, path: &Path) -> Result<GlommioFile, DiskError> {
-        self.open_with(path, true).await
-    }
-
-    async fn open(&self, path: &Path) -> Result<GlommioFile, DiskError> {
-        self.open_with(path, false).await
-    }
-
-    async fn rename(&self, source: &Path, target: &Path) -> Result<(), DiskError> {
-        let (from, to) = (source.to_owned(), target.to_owned());
-        blocking("rename", source, move || fs::rename(from, to)).await
-    }
-
-    async fn remove(&self, path: &Path) -> Result<(), DiskError> {
-        let owned = path.to_owned();
-        blocking("remove", path, move || fs::remove_file(owned)).await
-    }
-
-    async fn create_directory(&self, path: &Path) -> Result<(), DiskError> {
-        let owned = path.to_owned();
-        blocking("make", path, move || fs::create_dir_all(owned)).await
-    }
-
-    async fn remove_directory(&self, path: &Path) -> Result<(), DiskError> {
-        let owned = path.to_owned();
-        blocking("remove", path, move || fs::remove_dir(owned)).await
-    }
-
-    async fn list(&self, path: &Path) -> Result<Vec<String>, DiskError> {
-        let owned = path.to_owned();
-        blocking("list", path, move || {
-            let mut names = Vec::new();
-            for entry in fs::read_dir(owned)? {
-                // A name that is not UTF-8 is not one of ours.
-                if let Ok(name) = entry?.file_name().into_string() {
-                    names.push(name);
-                }
-            }
-            names.sort();
-            Ok(names)
-        })
-        .await
-    }
-
-    async fn sync_directory(&self, path: &Path) -> Result<(), DiskError> {
-        let owned = path.to_owned();
-        match blocking("sync", path, move || fs::File::open(owned)?.sync_all()).await {
-            Err(DiskError::Io { path, source, .. }) => Err(DiskError::SyncFailed { path, source }),
-            other => other,
-        }
-    }
+/// Creates the directory if it is missing, and settles how the device is read.
+///
+/// glommio tests once per thread whether a device can be polled, by a read from the first file opened on it. If that
+/// file is new and empty, the read succeeds with nothing. glommio then concludes that polling works, and every later
+/// read fails with EOPNOTSUPP. So the first file must have contents.
+pub async fn prepare_directory(directory: &Path) -> Result<(), DiskError> {
+    let path = directory.join(PROBE_NAME);
+    let (parent, probe) = (directory.to_owned(), path.clone());
+    let created = run_blocking(move || fs::create_dir_all(parent).and_then(|()| fs::write(probe, [0; BLOCK_BYTES])));
+    created.await.map_err(|error| DiskError::of("make", directory, error))?;
+    let file = DmaFile::open(&path).await.map_err(|error| DiskError::of("open", &path, os_error(error)))?;
+    let read = file.read_at_aligned(0, BLOCK_BYTES).await;
+    let _ = file.close().await;
+    let removed = path.clone();
+    run_blocking(move || fs::remove_file(removed)).await.map_err(|error| DiskError::of("remove", &path, error))?;
+    read.map(drop).map_err(|error| DiskError::of("read", &path, os_error(error)))
 }
 
 /// Runs a call that may block on the executor's helper thread.
-async fn blocking<T: Send + 'static>(
-    operation: &'static str,
-    path: &Path,
-    call: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, DiskError> {
-    let result = glommio::executor().spawn_blocking(call).await;
-    result.map_err(|error| DiskError::of(operation, path, error))
+pub async fn run_blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
+    glommio::executor().spawn_blocking(call).await
 }
 
 /// The error of the operating system inside a glommio error, whose own conversion loses its number.
@@ -134,6 +48,11 @@ pub struct GlommioFile {
 }
 
 impl GlommioFile {
+    pub async fn open(path: &Path, create: bool) -> io::Result<Self> {
+        let file = OpenOptions::new().read(true).write(true).create(create).truncate(create).dma_open(path).await;
+        Ok(Self { file: file.map_err(os_error)?, path: path.to_owned() })
+    }
+
     fn error(&self, operation: &'static str, error: glommio::GlommioError<()>) -> DiskError {
         DiskError::of(operation, &self.path, os_error(error))
     }
@@ -158,12 +77,6 @@ impl GlommioFile {
         }
         Ok(ReadBuffer::Heap(bytes))
     }
-}
-
-/// The block that contains a position, and the offset within it.
-fn split(position: u64) -> (u64, usize) {
-    let skip = position % BLOCK_BYTES as u64;
-    (position - skip, skip as usize)
 }
 
 impl DiskFile for GlommioFile {

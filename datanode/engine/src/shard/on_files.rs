@@ -9,14 +9,14 @@ use super::Shard;
 use super::options::{RecoveryReport, ShardOptions};
 use super::sorted::SortedStream;
 use super::stream::ScanStream;
-use crate::disk::GlommioDisk;
+use crate::disk::LocalDisk;
 use crate::error::EngineError;
 
 impl Shard {
     /// Opens the shard's directory, or creates it. The caller's event loop does all the shard's work from then on.
     #[inline(never)]
     pub fn open(options: ShardOptions) -> LocalBoxFuture<'static, Result<(Self, RecoveryReport), EngineError>> {
-        Box::pin(async { Self::open_on(GlommioDisk::open(&options.directory).await?, options).await })
+        Box::pin(async { Self::open_on(LocalDisk::open(&options.directory).await?, options).await })
     }
 }
 

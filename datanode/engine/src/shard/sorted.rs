@@ -31,7 +31,7 @@ use super::live_segment::LiveSegment;
 use super::live_segment::OpenSegments;
 use super::piece::Piece;
 use super::stream::{row_bytes, rows as flaw};
-use crate::disk::{Disk, GlommioDisk};
+use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::leaf::{LeafCache, SeriesPredicate, SortedBy};
 use crate::order::Keys;
@@ -64,7 +64,7 @@ pub struct SortedScan {
     pub predicates: Rc<Vec<SeriesPredicate>>,
 }
 
-pub struct SortedStream<D: Disk = GlommioDisk> {
+pub struct SortedStream<D: Disk = LocalDisk> {
     reading: Reading<D>,
     sources: Vec<Source<D>>,
     /// Sources that have rows left, by the least key that each may have.

@@ -19,7 +19,7 @@ use super::chunk::{Chunk, ChunkState};
 use super::hidden::ChunkDeletions;
 use super::live_segment::{Listed, LiveSegment, OpenSegments};
 use super::piece::Piece;
-use crate::disk::{Disk, GlommioDisk};
+use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::Sought;
 use crate::leaf::{LeafCache, SeriesPredicate, Want};
@@ -39,7 +39,7 @@ const STEPS_MAX: usize = 16;
 /// of the row group are matched with the deletions, and later readers use the result.
 const TESTED_ROWS_MAX: usize = 64;
 
-pub struct ScanStream<D: Disk = GlommioDisk> {
+pub struct ScanStream<D: Disk = LocalDisk> {
     disk: D,
     cluster: ClusterId,
     opened: Rc<OpenSegments<D::File>>,

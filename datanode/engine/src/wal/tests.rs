@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use meridian_proto::{ChunkId, ClusterId, Epoch, Lsn, NodeId, ProducerId, Sequence, ShardId, TransactionId, Ts};
 
 use super::*;
-use crate::disk::{BLOCK_BYTES, GlommioDisk, SimulatedDisk};
+use crate::disk::{BLOCK_BYTES, LocalDisk, SimulatedDisk};
 use crate::pace::executor::{Queue, simulate};
 use crate::record::Body;
 use crate::testing::run;
@@ -73,7 +73,7 @@ fn committed_records_survive_a_crash_in_order_over_several_files() {
 fn on_a_real_disk_records_are_read_back() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
-        let disk = GlommioDisk::open(folder.path()).await.unwrap();
+        let disk = LocalDisk::open(folder.path()).await.unwrap();
         let directory = folder.path().join("wal");
         let (wal, ..) = open(&disk, &directory).await.unwrap();
         for lsn in 1..=40 {

@@ -120,7 +120,18 @@ impl Node {
             command.args(["--join", &self.spec.join.join(",")]);
         }
         command.args(&self.spec.flags);
+        let variable = meridian_datanode::LoopChoice::VARIABLE;
+        command.envs(std::env::var_os(variable).map(|choice| (variable, choice)));
         command
+    }
+
+    /// Switches later starts from the environment's event loop to the portable one, or back.
+    pub fn switch_event_loop(&mut self) {
+        let (flags, portable) = (&mut self.spec.flags, "--set=data.event_loop=portable");
+        match flags.iter().position(|flag| flag == portable) {
+            Some(position) => drop(flags.remove(position)),
+            None => flags.push(portable.to_owned()),
+        }
     }
 
     /// Starts the process and waits until its ports are bound.

@@ -2,9 +2,10 @@
 
 use super::super::compact::overlap;
 use super::*;
-use crate::disk::GlommioDisk;
+use crate::disk::LocalDisk;
 use crate::pace::executor::{self, simulate};
 use crate::testing::run;
+use crate::testing::spawn;
 
 /// Limits that few rows reach, so that the shard does not compact by itself.
 fn by_hand(directory: &Path) -> ShardOptions {
@@ -62,7 +63,7 @@ fn the_shard_compacts_by_itself() {
         let (shard, _) = open(&disk, eager(&simulated())).await.unwrap();
         let count = fill(&shard, 30).await;
         while shard.status().segments > 2 {
-            glommio::timer::sleep(Duration::from_millis(1)).await;
+            executor::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(values_at(&shard, 99).await, up_to(count));
     });
@@ -85,7 +86,7 @@ fn a_scan_that_began_before_reads_its_segments_to_the_end() {
         drop(scan);
         let files = || disk.files(&simulated()).iter().filter(|path| path.to_string_lossy().ends_with(".seg")).count();
         while files() as u64 > shard.status().segments {
-            glommio::timer::sleep(Duration::from_millis(1)).await;
+            executor::sleep(Duration::from_millis(1)).await;
         }
     });
 }
@@ -214,7 +215,7 @@ fn a_failed_rewrite_changes_nothing_and_leaves_nothing() {
 fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
-        let disk = GlommioDisk::open(folder.path()).await.unwrap();
+        let disk = LocalDisk::open(folder.path()).await.unwrap();
         let (shard, _) = open(&disk, by_hand(folder.path())).await.unwrap();
         for n in 0..4 {
             shard.write(write(n + 1, n as i64 * 30_000..(n as i64 + 1) * 30_000)).await.unwrap();
@@ -222,10 +223,9 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
         }
         let (mut count, mut during) = (120_000, 0);
         let compressor = shard.clone();
-        let compressing = glommio::spawn_local(async move {
+        let compressing = spawn(async move {
             compressor.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![1], order_by: vec![] }).await
         });
-        let compressing = compressing.detach();
         while !shard.chunk_sizes(CHUNK).unwrap().is_compressed {
             shard.write(write(1000 + during, count..count + 10)).await.unwrap();
             count += 10;
@@ -235,7 +235,7 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
             assert_eq!(values_at(&shard, 1000 + during).await.len(), count as usize);
             during += 1;
         }
-        assert!(matches!(compressing.await.unwrap(), Ok(CompressOutcome::Compressed { .. })));
+        assert!(matches!(compressing.await, Ok(CompressOutcome::Compressed { .. })));
         assert!(during > 0, "too quick to test anything");
         assert_eq!(values_at(&shard, 10_000).await, up_to(count));
         let sizes = shard.chunk_sizes(CHUNK).unwrap();
@@ -243,13 +243,12 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
 
         // The removal of a chunk cancels a running rewrite of it.
         let compressor = shard.clone();
-        let compressing = glommio::spawn_local(async move {
+        let compressing = spawn(async move {
             compressor.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![0], order_by: vec![] }).await
         });
-        let compressing = compressing.detach();
-        glommio::timer::sleep(Duration::from_millis(5)).await;
+        executor::sleep(Duration::from_millis(5)).await;
         shard.remove_chunk(CHUNK).await.unwrap();
-        assert!(compressing.await.unwrap().is_err());
+        assert!(compressing.await.is_err());
         assert_eq!(shard.chunk_sizes(CHUNK), None);
         assert!(!folder.path().join("chunks/7").exists());
         shard.close().await;

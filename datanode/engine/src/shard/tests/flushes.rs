@@ -3,9 +3,10 @@
 use futures::future::join_all;
 
 use super::*;
-use crate::disk::GlommioDisk;
+use crate::disk::LocalDisk;
 use crate::pace::executor;
 use crate::replica::Decision;
+use crate::testing::spawn;
 use crate::testing::{run, tick};
 
 #[test]
@@ -33,11 +34,11 @@ fn flushed_rows_are_seen_and_the_log_is_let_go() {
 fn appends_and_reads_go_on_while_a_flush_runs() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
-        let disk = GlommioDisk::open(folder.path()).await.unwrap();
+        let disk = LocalDisk::open(folder.path()).await.unwrap();
         let (shard, _) = open(&disk, options(folder.path())).await.unwrap();
         shard.write(write(1, 0..60_000)).await.unwrap();
         let flusher = shard.clone();
-        let flush = glommio::spawn_local(async move { flusher.flush().await.unwrap() }).detach();
+        let flush = spawn(async move { flusher.flush().await.unwrap() });
         let (mut count, mut during) = (60_000, 0);
         while shard.status().segments == 0 {
             shard.write(write(2 + during, count..count + 10)).await.unwrap();
@@ -46,7 +47,7 @@ fn appends_and_reads_go_on_while_a_flush_runs() {
             assert_eq!(values_at(&shard, 1000 + during).await.len(), count as usize);
             during += 1;
         }
-        flush.await.unwrap();
+        flush.await;
         assert!(during > 1, "{during}");
         assert_eq!(values_at(&shard, 1000 + during).await, up_to(count));
     });
@@ -129,12 +130,12 @@ fn a_decision_during_a_flush_counts_for_what_is_being_flushed() {
 /// Whether the decision came before the flush was over. The rows must be right in any case.
 async fn decided_while_flushing(commit: bool) -> bool {
     let folder = tempfile::tempdir().unwrap();
-    let disk = GlommioDisk::open(folder.path()).await.unwrap();
+    let disk = LocalDisk::open(folder.path()).await.unwrap();
     let (shard, _) = open(&disk, options(folder.path())).await.unwrap();
     shard.write(write(1, 0..30_000)).await.unwrap();
     shard.write(stage(2, 0, CHUNK, 30_000..60_000)).await.unwrap();
     let flusher = shard.clone();
-    let flush = glommio::spawn_local(async move { flusher.flush().await.unwrap() }).detach();
+    let flush = spawn(async move { flusher.flush().await.unwrap() });
     while !is_flushing(&shard) && shard.status().segments == 0 {
         tick().await;
     }
@@ -142,7 +143,7 @@ async fn decided_while_flushing(commit: bool) -> bool {
     let met = is_flushing(&shard);
     let expected = up_to(if commit { 60_000 } else { 30_000 });
     assert_eq!(values_at(&shard, 99).await, expected);
-    flush.await.unwrap();
+    flush.await;
     assert_eq!(values_at(&shard, 99).await, expected);
     drop(shard);
     let (shard, _) = open(&disk, options(folder.path())).await.unwrap();

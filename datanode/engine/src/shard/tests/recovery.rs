@@ -1,7 +1,7 @@
 //! Restarts: after kill -9 on a real disk, after power cuts and rot on the simulated one.
 
 use super::*;
-use crate::disk::{BLOCK_BYTES, GlommioDisk};
+use crate::disk::{BLOCK_BYTES, LocalDisk};
 use crate::replica::{Answer, Decision, Question};
 use crate::testing::run;
 
@@ -15,7 +15,7 @@ fn after_kill_9_every_acknowledged_row_is_there_once() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path().join("shard");
-        let disk = GlommioDisk::open(&directory).await.unwrap();
+        let disk = LocalDisk::open(&directory).await.unwrap();
         let mut expected = 0;
         for life in 0..4 {
             let shard = reopen(&disk, &directory).await.unwrap();

@@ -1,0 +1,262 @@
+//! The portable event loop. It needs only a clock and a way to park its thread; disk I/O runs on other threads, which
+//! wake its tasks. The queue that has used the least time for its shares runs next.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use super::QueueLatency;
+use super::tasks::{MAIN, TaskHandle, TaskTable};
+use super::timers::TimerQueue;
+
+/// Shares of the main task's queue, as in glommio.
+const MAIN_SHARES: usize = 1000;
+/// Shortest wait for which the thread parks. The kernel may add 50 us to a wait, a fifth of a slice of long work.
+const PARK_MIN: Duration = Duration::from_micros(10);
+
+thread_local! {
+    static CURRENT: RefCell<Option<Rc<PortableLoop>>> = const { RefCell::new(None) };
+}
+
+pub struct PortableLoop {
+    tasks: Rc<TaskTable>,
+    timers: TimerQueue,
+    scheduler: Arc<Mutex<Scheduler>>,
+}
+
+/// The ready tasks. Wakers add to them from any thread.
+#[derive(Default)]
+struct Scheduler {
+    queues: Vec<RunQueue>,
+    /// Virtual time of the queue that was picked last.
+    virtual_now: u128,
+}
+
+struct RunQueue {
+    shares: usize,
+    latency: QueueLatency,
+    /// Picoseconds that the queue has run, divided by its shares.
+    virtual_time: u128,
+    ready: VecDeque<Arc<TaskWaker>>,
+}
+
+struct TaskWaker {
+    task: u64,
+    queue: usize,
+    is_queued: AtomicBool,
+    scheduler: Weak<Mutex<Scheduler>>,
+    thread: Thread,
+}
+
+/// Sets the thread's loop while it exists. When dropped, it cancels all remaining tasks where they stand.
+struct LoopScope(Rc<PortableLoop>);
+
+/// Runs a future on this thread, together with the tasks that it starts.
+pub fn run<T>(future: impl Future<Output = T>) -> T {
+    let scope = LoopScope::enter();
+    let event_loop = &scope.0;
+    let mut main = std::pin::pin!(future);
+    event_loop.schedule(MAIN, event_loop.add_queue(MAIN_SHARES, QueueLatency::Relaxed));
+    let mut batch = Vec::new();
+    loop {
+        let (queue, start) = event_loop.wait_for_batch(&mut batch);
+        for ready in batch.drain(..) {
+            // A swap, so that the poll sees the writes of a waker that found the task queued.
+            ready.is_queued.swap(false, Ordering::AcqRel);
+            let (task, waker) = (ready.task, Waker::from(ready));
+            if task != MAIN {
+                event_loop.tasks.poll(task, &waker);
+            } else if let Poll::Ready(result) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return result;
+            }
+        }
+        lock(&event_loop.scheduler).charge(queue, start.elapsed());
+    }
+}
+
+/// The portable loop that this thread runs.
+pub fn current() -> Option<Rc<PortableLoop>> {
+    CURRENT.with_borrow(Clone::clone)
+}
+
+impl PortableLoop {
+    pub fn add_queue(&self, shares: usize, latency: QueueLatency) -> usize {
+        lock(&self.scheduler).add_queue(shares, latency)
+    }
+
+    pub fn spawn<T: 'static>(&self, queue: usize, future: impl Future<Output = T> + 'static) -> TaskHandle<T> {
+        let task = self.tasks.insert(future);
+        self.schedule(task.number, queue);
+        task
+    }
+
+    /// Yields at least once, however short the wait is.
+    pub async fn sleep(&self, wait: Duration) {
+        let Some(until) = Instant::now().checked_add(wait) else { return std::future::pending().await };
+        let mut has_yielded = false;
+        self.timers.wait(until, || std::mem::replace(&mut has_yielded, true) && Instant::now() >= until).await;
+    }
+
+    fn schedule(&self, task: u64, queue: usize) {
+        let (scheduler, thread) = (Arc::downgrade(&self.scheduler), thread::current());
+        let waker = TaskWaker { task, queue, is_queued: AtomicBool::new(true), scheduler, thread };
+        lock(&self.scheduler).push(Arc::new(waker));
+    }
+
+    /// Fills the batch with the tasks that run next. Returns their queue and the time.
+    fn wait_for_batch(&self, batch: &mut Vec<Arc<TaskWaker>>) -> (usize, Instant) {
+        loop {
+            let now = Instant::now();
+            while self.timers.next_deadline().is_some_and(|deadline| deadline <= now) {
+                self.timers.fire_next();
+            }
+            if let Some(queue) = lock(&self.scheduler).pick(batch) {
+                return (queue, now);
+            }
+            // After a wake-up since the pick, parking returns at once.
+            match self.timers.next_deadline().map(|deadline| deadline - now) {
+                None => thread::park(),
+                Some(wait) if wait < PARK_MIN => std::hint::spin_loop(),
+                Some(wait) => thread::park_timeout(wait),
+            }
+        }
+    }
+}
+
+impl Scheduler {
+    fn add_queue(&mut self, shares: usize, latency: QueueLatency) -> usize {
+        self.queues.push(RunQueue { shares, latency, virtual_time: 0, ready: VecDeque::new() });
+        self.queues.len() - 1
+    }
+
+    fn push(&mut self, task: Arc<TaskWaker>) {
+        let queue = &mut self.queues[task.queue];
+        // An idle queue saves no time up, or it would starve the others later.
+        queue.virtual_time = queue.virtual_time.max(self.virtual_now);
+        queue.ready.push_back(task);
+    }
+
+    fn pick(&mut self, batch: &mut Vec<Arc<TaskWaker>>) -> Option<usize> {
+        let runnable = self.queues.iter_mut().enumerate().filter(|(_, queue)| !queue.ready.is_empty());
+        let (number, queue) = runnable.min_by_key(|(_, queue)| (queue.virtual_time, queue.latency))?;
+        self.virtual_now = queue.virtual_time;
+        match queue.latency {
+            // All waiting writes run before the commit loop does, and so share one sync.
+            QueueLatency::Urgent => batch.extend(queue.ready.drain(..)),
+            QueueLatency::Relaxed => batch.extend(queue.ready.pop_front()),
+        }
+        Some(number)
+    }
+
+    fn charge(&mut self, queue: usize, used: Duration) {
+        let queue = &mut self.queues[queue];
+        // A coarse clock may not have advanced, and the queue must still give way.
+        queue.virtual_time += used.as_nanos().max(1000) * 1000 / queue.shares as u128;
+    }
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        if !self.is_queued.swap(true, Ordering::AcqRel)
+            && let Some(scheduler) = self.scheduler.upgrade()
+        {
+            lock(&scheduler).push(Arc::clone(&self));
+            self.thread.unpark();
+        }
+    }
+}
+
+impl LoopScope {
+    fn enter() -> Self {
+        let event_loop =
+            Rc::new(PortableLoop { tasks: Rc::default(), timers: TimerQueue::default(), scheduler: Arc::default() });
+        let before = CURRENT.replace(Some(Rc::clone(&event_loop)));
+        assert!(before.is_none(), "an event loop does not run within another one");
+        Self(event_loop)
+    }
+}
+
+impl Drop for LoopScope {
+    fn drop(&mut self) {
+        self.0.tasks.cancel_all();
+        CURRENT.set(None);
+    }
+}
+
+fn lock(scheduler: &Mutex<Scheduler>) -> MutexGuard<'_, Scheduler> {
+    scheduler.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::oneshot;
+
+    use super::*;
+    use crate::pace::executor::sleep;
+    use crate::testing::spawn;
+
+    fn add_busy_queue(scheduler: &mut Scheduler, shares: usize) {
+        let queue = scheduler.add_queue(shares, QueueLatency::Relaxed);
+        let (is_queued, thread) = (AtomicBool::new(true), thread::current());
+        scheduler.push(Arc::new(TaskWaker { task: 1, queue, is_queued, scheduler: Weak::new(), thread }));
+    }
+
+    /// How many of these equal slices each queue gets.
+    fn divide(scheduler: &mut Scheduler, slices: usize) -> Vec<usize> {
+        let (mut counts, mut batch) = (vec![0; scheduler.queues.len()], Vec::new());
+        for _ in 0..slices {
+            let queue = scheduler.pick(&mut batch).unwrap();
+            counts[queue] += 1;
+            scheduler.charge(queue, Duration::from_micros(250));
+            scheduler.push(batch.pop().unwrap());
+        }
+        counts
+    }
+
+    #[test]
+    fn queues_divide_the_time_by_their_shares_and_save_none_up() {
+        let mut scheduler = Scheduler::default();
+        add_busy_queue(&mut scheduler, 1000);
+        add_busy_queue(&mut scheduler, 200);
+        assert_eq!(divide(&mut scheduler, 1200), [1000, 200]);
+        add_busy_queue(&mut scheduler, 100);
+        assert_eq!(divide(&mut scheduler, 130), [100, 20, 10]);
+    }
+
+    #[test]
+    fn no_wake_up_from_another_thread_is_lost() {
+        let (requests, received) = std::sync::mpsc::channel::<oneshot::Sender<usize>>();
+        thread::spawn(move || received.iter().enumerate().for_each(|(number, answer)| answer.send(number).unwrap()));
+        run(async {
+            for number in 0..5000 {
+                let (answer, answered) = oneshot::channel();
+                requests.send(answer).unwrap();
+                assert_eq!(answered.await, Ok(number));
+            }
+        });
+    }
+
+    #[test]
+    fn a_task_ends_with_its_handle_or_if_detached_with_its_loop() {
+        let owners = Rc::new(());
+        let hold = |owner: Rc<()>| async move {
+            sleep(Duration::from_secs(3600)).await;
+            drop(owner);
+        };
+        run(async {
+            let task = spawn(hold(Rc::clone(&owners)));
+            spawn(hold(Rc::clone(&owners))).detach();
+            let start = Instant::now();
+            sleep(Duration::from_millis(2)).await;
+            assert!(start.elapsed() >= Duration::from_millis(2));
+            drop(task);
+            assert_eq!(Rc::strong_count(&owners), 2);
+        });
+        assert_eq!(Rc::strong_count(&owners), 1);
+    }
+}
