@@ -4,6 +4,8 @@ name: meridian
 x-image: &image
   image: meridian
   pull_policy: never
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
 
 x-node: &node
   <<: *image
@@ -16,12 +18,6 @@ x-node: &node
     MERIDIAN_NODE__CERTS: /run/certs
     MERIDIAN_CLUSTER__LISTEN: 0.0.0.0:5435
     MERIDIAN_CLUSTER__JOIN: an1:5435,an2:5435,an3:5435
-
-x-data: &data
-  <<: *node
-  # Docker's default profile forbids io_uring, which also locks its buffers in memory.
-  security_opt: ["seccomp=unconfined"]
-  ulimits: { memlock: -1 }
 
 services:
   certs:
@@ -69,21 +65,21 @@ services:
       - { type: volume, source: certs, target: /run/certs, read_only: true, volume: { subpath: an3 } }
 
   dn1:
-    <<: *data
+    <<: *node
     command: start --role data --shards 1 --name dn1 --cluster-advertise dn1:5435
     volumes:
       - dn1:/var/lib/meridian
       - { type: volume, source: certs, target: /run/certs, read_only: true, volume: { subpath: dn1 } }
 
   dn2:
-    <<: *data
+    <<: *node
     command: start --role data --shards 1 --name dn2 --cluster-advertise dn2:5435
     volumes:
       - dn2:/var/lib/meridian
       - { type: volume, source: certs, target: /run/certs, read_only: true, volume: { subpath: dn2 } }
 
   dn3:
-    <<: *data
+    <<: *node
     command: start --role data --shards 1 --name dn3 --cluster-advertise dn3:5435
     volumes:
       - dn3:/var/lib/meridian

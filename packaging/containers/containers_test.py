@@ -21,6 +21,12 @@ ROOT, MONITORING = HERE.parent.parent, HERE.parent / "monitoring"
 WORK = Path(tempfile.mkdtemp(prefix="meridian-containers-"))
 PATIENCE_S = 120
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# The context that the Pod Security Standard `restricted` demands, and that `start` imitates.
+RESTRICTED = {
+    "allowPrivilegeEscalation": False,
+    "capabilities": {"drop": ["ALL"]},
+    "seccompProfile": {"type": "RuntimeDefault"},
+}
 
 # The instructions of the Dockerfile's last stage.
 STAGE = (HERE / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
@@ -72,7 +78,9 @@ def start(host, arguments, environment, mounts, entrypoint=None):
     """`mounts` has a source, a target, and whether it is read-only."""
     lines = ["mount -t tmpfs none /var/lib", "mount -t tmpfs none /run", IMAGE["RUN"]]
     lines += [f"mount --bind {'-r' if is_fixed else ''} {source} {target}" for source, target, is_fixed in mounts]
-    lines.append(f'cd / && exec setpriv --reuid {USER} --regid {GROUP} --clear-groups "$@"')
+    seccomp = shlex.join([sys.executable, str(ROOT / ".ci/without-io-uring")])
+    user = f"setpriv --reuid {USER} --regid {GROUP} --clear-groups --bounding-set -all"
+    lines.append(f'cd / && ulimit -l 64 && exec {seccomp} {user} "$@"')
     variables = dict(pair.split("=") for pair in IMAGE["ENV"].split()) | environment
     variables["PATH"] = f"{WORK}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     command = (entrypoint or json.loads(IMAGE["ENTRYPOINT"])) + (arguments or json.loads(IMAGE["CMD"]))
@@ -186,6 +194,7 @@ def test_kubernetes():
     def run(pod, host, owner):
         spec = owner["spec"]["template"]["spec"]
         [container], variables = spec["containers"], {}
+        assert container["securityContext"] == RESTRICTED and spec["securityContext"]["runAsNonRoot"], pod
         expand = lambda text: re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)  # noqa: E731
         for source in container.get("envFrom", []):
             variables |= config_maps[source["configMapRef"]["name"]]

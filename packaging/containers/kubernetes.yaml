@@ -131,7 +131,7 @@ spec:
           envFrom: [{ configMapRef: { name: meridian } }]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            # Without this, a node takes one shard for each core of its machine.
+            # Without this or a CPU limit, a node takes one shard for each core of its machine.
             - { name: MERIDIAN_DATA__SHARDS, value: "2" }
           ports:
             - { name: cluster, containerPort: 5435 }
@@ -144,8 +144,7 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
-            # The runtimes' default profiles forbid io_uring.
-            seccompProfile: { type: Unconfined }
+            seccompProfile: { type: RuntimeDefault }
           volumeMounts:
             - { name: folder, mountPath: /var/lib/meridian }
             - { name: certs, mountPath: /run/certs, readOnly: true }
@@ -184,6 +183,10 @@ spec:
           env:
             - { name: MERIDIAN_CERTS, value: /run/certs }
             - { name: MERIDIAN_CLUSTER, value: "access-0.meridian:5435,access-1.meridian:5435,access-2.meridian:5435" }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            seccompProfile: { type: RuntimeDefault }
           volumeMounts:
             - { name: certs, mountPath: /run/certs, readOnly: true }
       volumes:
