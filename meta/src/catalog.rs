@@ -226,6 +226,7 @@ impl Catalog {
             Command::SetSetting { name, value } => self.set_setting(name, value),
             Command::ReopenChunk { chunk, epoch } => self.reopen_chunk(chunk, epoch),
             Command::DropChunks { table, chunks } => self.drop_chunks(table, &chunks),
+            Command::DropSealedChunks(sealed) => self.drop_sealed_chunks(&sealed),
             Command::ForgetChunks { chunks } => self.forget_chunks(&chunks),
             Command::CreateObject { object, replaces, if_not_exists } => {
                 self.create_object(object, replaces, if_not_exists)

@@ -684,6 +684,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::DropObject { .. }
         | Command::DropRole { .. }
         | Command::DropChunks { .. }
+        | Command::DropSealedChunks(_)
         | Command::ForgetChunks { .. }
         // Jobs go on when a disk is full, since retention frees space.
         | Command::AllocateJob

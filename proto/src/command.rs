@@ -78,6 +78,8 @@ pub enum Command {
         table: TableId,
         chunks: Vec<ChunkId>,
     },
+    /// Drops chunks that were sealed without rows in these epochs (R17). A chunk with another epoch stays.
+    DropSealedChunks(Vec<(ChunkId, Epoch)>),
     /// Removes dropped chunks whose decisions all participants have logged (R14). Idempotent.
     ForgetChunks {
         chunks: Vec<ChunkId>,
@@ -189,6 +191,7 @@ impl Command {
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
         match self {
+            Self::DropSealedChunks(_) => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
                 commands.iter().map(Self::version).max().unwrap_or_default()

@@ -22,6 +22,7 @@ mod open;
 pub mod scan;
 pub mod seal;
 pub mod split;
+pub mod chunk_limit;
 pub mod transaction;
 pub mod twins;
 pub mod upkeep;

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::command::Command;
 use meridian_proto::wire::SealState;
@@ -20,6 +21,10 @@ use super::view::CatalogView;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest attempt to end a seal from here. After that the chunk's node ends it.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Chunks that are sealed at once and dropped in one entry, well before their nodes end the seals.
+const DROPPED_AT_ONCE: usize = 128;
+/// Longest wait for these chunks. Their staged rows must be aborted first.
+const DROP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of sealing a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +67,35 @@ impl Cluster {
             }
         }
         Ok(Sealed::Empty(sealed))
+    }
+
+    /// Drops those of the chunks that have no rows. Other transactions may have written to some of them.
+    pub(super) async fn drop_empty_chunks(&self, chunks: &[ChunkId]) -> Result<(), Refusal> {
+        for group in chunks.chunks(DROPPED_AT_ONCE) {
+            let (mut pending, deadline) = (group.to_vec(), Instant::now() + DROP_TIMEOUT);
+            while !pending.is_empty() && Instant::now() < deadline {
+                pending = self.seal_and_drop(pending, deadline).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the chunks that still have rows of open transactions.
+    async fn seal_and_drop(&self, chunks: Vec<ChunkId>, deadline: Instant) -> Result<Vec<ChunkId>, Refusal> {
+        let states = join_all(chunks.iter().map(|id| self.seal_chunk(self.catalog.current(), *id, deadline))).await;
+        let (mut sealed, mut undecided) = (Vec::new(), Vec::new());
+        for (chunk, state) in chunks.into_iter().zip(states) {
+            match state {
+                Ok((SealState::Sealed, epoch)) => sealed.push((chunk, epoch)),
+                Ok((SealState::Undecided, _)) => undecided.push(chunk),
+                Ok(_) => {}
+                Err(error) => debug!(%chunk, %error, "a chunk that may be empty was not sealed"),
+            }
+        }
+        if !sealed.is_empty() {
+            self.meta.propose(Command::DropSealedChunks(sealed), Instant::now() + DROP_TIMEOUT).await?;
+        }
+        Ok(undecided)
     }
 
     /// Seals one chunk. Each attempt uses a newer route, until the primary answers.

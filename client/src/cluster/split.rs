@@ -12,6 +12,8 @@ use meridian_proto::time::US_PER_DAY;
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{Refusal, Slot, TimeRange, TimeUs};
 
+use super::view::CatalogView;
+
 /// Rows of one cell, in their order within the batch.
 #[derive(Debug)]
 pub struct CellRows {
@@ -24,23 +26,12 @@ pub struct CellRows {
 /// # Errors
 /// 23502 for a NULL time; 22023 for a uuid without one; `Protocol` when the batch is not of the table's schema.
 pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
-    let Some(hypertable) = table.hypertable() else {
-        let cell = Cell { table: table.id, slot: Slot(0), start: TimeUs::NEG_INFINITY };
-        return Ok(vec![CellRows { cell, rows: batch.clone() }]);
-    };
-    let time_position = position(table, hypertable.time_column)?;
-    let times = times(batch.column(time_position).as_ref(), &table.schema.columns[time_position].name)?;
-    let hashes = hashes(table, batch)?;
-    let mut parts = Parts::default();
-    for (row, time) in times.into_iter().enumerate() {
-        parts.add(row as u32, hashes.iter().map(|column| column[row]), time, table);
-    }
-    parts.take(table, batch)
+    Parts::try_new(table, batch)?.take(table, batch)
 }
 
 /// Row numbers by cell. Rows mostly come in time order, so the interval of the last row is tried first.
 #[derive(Default)]
-struct Parts {
+pub(super) struct Parts {
     cells: Vec<(Slot, TimeRange, Vec<u32>)>,
     intervals: Vec<Interval>,
     by_start: HashMap<TimeUs, usize>,
@@ -56,6 +47,26 @@ struct Interval {
 }
 
 impl Parts {
+    pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Refusal> {
+        let Some(hypertable) = table.hypertable() else {
+            return Ok(Self { cells: vec![(Slot(0), TimeRange::ALL, Vec::new())], ..Self::default() });
+        };
+        let time_position = position(table, hypertable.time_column)?;
+        let times = times(batch.column(time_position).as_ref(), &table.schema.columns[time_position].name)?;
+        let hashes = hashes(table, batch)?;
+        let mut parts = Self::default();
+        for (row, time) in times.into_iter().enumerate() {
+            parts.add(row as u32, hashes.iter().map(|column| column[row]), time, table);
+        }
+        Ok(parts)
+    }
+
+    /// The cells that have no chunk yet.
+    pub(super) fn missing_cells(&self, table: &Table, view: &CatalogView) -> Vec<Cell> {
+        let cells = self.cells.iter().map(|(slot, range, _)| Cell { table: table.id, slot: *slot, start: range.start });
+        cells.filter(|cell| view.chunk_at(*cell).is_none()).collect()
+    }
+
     fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {
         if !self.intervals.get(self.last).is_some_and(|last| last.range.contains(time)) {
             let range = table.chunk_range(time);
@@ -77,7 +88,7 @@ impl Parts {
         self.cells[index].2.push(row);
     }
 
-    fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
+    pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
         let whole = self.cells.len() == 1;
         let part = |(slot, range, rows): (Slot, TimeRange, Vec<u32>)| {
             let cell = Cell { table: table.id, slot, start: range.start };

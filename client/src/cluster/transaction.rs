@@ -2,6 +2,7 @@
 //! identity, so that each is applied once (R10). Then the holder is asked for the decision (R11), and the participants
 //! are told.
 
+mod allocation;
 mod bundles;
 
 mod change;
@@ -20,11 +21,10 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 pub use locks::{Lock, LockWait, rows_to_lock};
-use meridian_proto::catalog::{Cell, Chunk, Table};
-use meridian_proto::command::Command;
+use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
-    CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence,
+    CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, TableId,
     TransactionId, Ts, WIRE_VERSION, wire,
 };
 pub use single::SingleChange;
@@ -35,10 +35,10 @@ use tracing::debug;
 pub use workspace::OwnWorkspace;
 
 use self::ending::{abort_all, resolve_all, safer_than_holder};
+use super::chunk_limit::NewCells;
 use super::coordinator::{Coordinator, Decide, End, Piece};
 use super::data::SendError;
 use super::open::OpenTransactions;
-use super::split::{CellRows, split};
 use super::view::CatalogView;
 use super::{Cluster, late};
 
@@ -122,13 +122,15 @@ pub struct Transaction {
     /// The newest command that has staged a piece.
     last_command: Option<CommandId>,
     held: locks::Held,
+    /// The cells for which the transaction has created chunks.
+    new_cells: BTreeMap<TableId, NewCells>,
     /// Whether a request for the commit may have reached the holder.
     may_be_committed: bool,
     ended: bool,
 }
 
 impl Transactions {
-    /// `producer` must be new, from [`Command::AllocateProducer`]: each start of a gateway needs its own.
+    /// `producer` must be new, from `Command::AllocateProducer`: each start of a gateway needs its own.
     #[must_use]
     pub fn new(cluster: Cluster, producer: ProducerId) -> Self {
         let inner = Arc::new(Inner {
@@ -161,6 +163,7 @@ impl Transactions {
             failed: None,
             holder: None,
             held: locks::Held::default(),
+            new_cells: BTreeMap::new(),
             last_command: None,
             may_be_committed: false,
             ended: false,
@@ -244,7 +247,8 @@ impl Transaction {
         let rows = batch.num_rows() as u64;
         if rows > 0 {
             self.core.note_snapshot(stamp.snapshot);
-            let parts = self.inner.locate(table, &batch, stamp.version).await?;
+            self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
+            let parts = self.locate(table, &batch, stamp.version).await?;
             self.start_pieces(parts, table.schema.version, stamp).await?;
             self.collect_finished()?;
         }
@@ -265,7 +269,7 @@ impl Transaction {
         }
         self.core.note_snapshot(stamp.snapshot);
         let rows = batch.num_rows() as u64;
-        let mut parts = self.inner.locate(table, &batch, stamp.version).await?;
+        let mut parts = self.locate(table, &batch, stamp.version).await?;
         if let [(chunk, _)] = parts[..]
             && self.relies_only_on(chunk)
             && let Some((_, part)) = parts.pop()
@@ -502,6 +506,7 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
+        self.drop_excess_chunks();
         if self.has_late {
             self.inner.cluster.late.forget(self.id);
         }
@@ -521,37 +526,6 @@ impl Drop for Transaction {
 }
 
 impl Inner {
-    /// Splits the rows by chunk. Missing chunks are allocated.
-    async fn locate(
-        &self,
-        table: &Arc<Table>,
-        batch: &RecordBatch,
-        version: CatalogVersion,
-    ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
-        let deadline = Instant::now() + WRITE_TIMEOUT;
-        let parts = split(table, batch)?;
-        let mut view = self.cluster.catalog.wait_for(version, deadline).await?;
-        let missing: Vec<Cell> =
-            parts.iter().map(|part| part.cell).filter(|cell| view.chunk_at(*cell).is_none()).collect();
-        if !missing.is_empty() {
-            let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| meridian_proto::TimeUs(now.as_micros() as i64));
-            let command = Command::AllocateChunks { cells: missing, takes_turns: true, at };
-            let proposed = self.cluster.meta.propose(command, deadline).await;
-            // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
-            let (_, allocated) = proposed.map_err(|refusal| match refusal {
-                Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-                refusal => refusal,
-            })?;
-            view = self.cluster.catalog.wait_for(allocated, deadline).await?;
-        }
-        let locate = |part: CellRows| match view.chunk_at(part.cell) {
-            Some(chunk) => Ok((chunk.id, part)),
-            // The chunk was dropped in the meantime.
-            None => Err(Refusal::Conflict(format!("table {} was changed", table.name))),
-        };
-        parts.into_iter().map(locate).collect()
-    }
-
     fn piece_request(
         &self,
         id: TransactionId,

@@ -1,5 +1,7 @@
 //! Chunks. A chunk is created when a writer first needs its cell.
 
+use std::collections::BTreeMap;
+
 use meridian_proto::catalog::{CatalogObjectKey, Cell, Chunk, ChunkState, Node, PlacementGroup, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
@@ -84,6 +86,20 @@ impl Catalog {
         let ranges: Vec<TimeRange> = dropped.iter().map(|id| self.dropping[id].range).collect();
         self.invalidate(table, &ranges);
         Ok(Reply::Chunks(dropped))
+    }
+
+    /// A chunk in a later epoch stays, since rows may have reached it after its seal ended (R17).
+    pub(super) fn drop_sealed_chunks(&mut self, sealed: &[(ChunkId, Epoch)]) -> Outcome {
+        let mut by_table = BTreeMap::<TableId, Vec<ChunkId>>::new();
+        for (id, epoch) in sealed {
+            if let Some(chunk) = self.chunks.get(id).filter(|chunk| chunk.epoch == *epoch) {
+                by_table.entry(chunk.table).or_default().push(*id);
+            }
+        }
+        for (table, chunks) in by_table {
+            self.drop_chunks(table, &chunks)?;
+        }
+        Ok(Reply::Done)
     }
 
     /// Removes chunks whose decisions are known to all participants. Their files may be deleted.

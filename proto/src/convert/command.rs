@@ -257,6 +257,9 @@ impl From<Command> for wire::Command {
                 let chunks = chunks.into_iter().map(u64::from).collect();
                 Wire::DropChunks(wire::DropChunks { table: table.0, chunks })
             }
+            Command::DropSealedChunks(sealed) => Wire::DropSealedChunks(wire::DropSealedChunks {
+                sealed: sealed.into_iter().map(|(chunk, epoch)| sealed_chunk(chunk, epoch)).collect(),
+            }),
             Command::ForgetChunks { chunks } => {
                 Wire::ForgetChunks(wire::ForgetChunks { chunks: chunks.into_iter().map(|chunk| chunk.0).collect() })
             }
@@ -355,6 +358,9 @@ impl TryFrom<wire::Command> for Command {
                 read_chunks: set.read_chunks.into_iter().map(ChunkId).collect(),
                 progress: required(set.progress, "progress of an aggregate")?.into(),
             },
+            Wire::DropSealedChunks(drop) => Self::DropSealedChunks(
+                drop.sealed.into_iter().map(|sealed| (ChunkId(sealed.chunk), Epoch(sealed.epoch))).collect(),
+            ),
             Wire::DropChunks(drop) => {
                 Self::DropChunks { table: TableId(drop.table), chunks: drop.chunks.into_iter().map(ChunkId).collect() }
             }
@@ -549,6 +555,7 @@ mod tests {
             Command::SetSetting { name: "a".into(), value: None },
             Command::SetSetting { name: "a".into(), value: Some(String::new()) },
             Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(2) },
+            Command::DropSealedChunks(vec![(ChunkId(1), Epoch(2))]),
             Command::ForgetChunks { chunks: vec![ChunkId(3), ChunkId(u64::MAX)] },
             Command::AllocateProducer,
             Command::ExtendOracle { upto: Ts(u64::MAX) },

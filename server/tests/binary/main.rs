@@ -10,6 +10,7 @@ mod backups;
 mod bare_columns;
 mod certificates;
 mod changes;
+mod chunk_limit;
 mod cli;
 mod clients;
 mod code;

@@ -52,12 +52,12 @@ impl Transaction {
     ) -> Result<(), Refusal> {
         let mut parts: BTreeMap<ChunkId, Part> = BTreeMap::new();
         if gone.num_rows() > 0 {
-            for (chunk, cell) in self.inner.locate(table, gone, stamp.version).await? {
+            for (chunk, cell) in self.locate(table, gone, stamp.version).await? {
                 parts.entry(chunk).or_default().gone = Some(Gone::Named(deleted_rows(table, &cell.rows)?));
             }
         }
         if come.num_rows() > 0 {
-            for (chunk, cell) in self.inner.locate(table, come, stamp.version).await? {
+            for (chunk, cell) in self.locate(table, come, stamp.version).await? {
                 parts.entry(chunk).or_default().come = Some(cell.rows);
             }
         }

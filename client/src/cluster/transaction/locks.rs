@@ -72,12 +72,12 @@ pub(super) struct Held {
 impl Transaction {
     /// Splits the rows by the chunks that hold them or will hold them.
     pub async fn by_chunk(
-        &self,
+        &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, RecordBatch)>, Refusal> {
-        let parts = self.inner.locate(table, rows, version).await?;
+        let parts = self.locate(table, rows, version).await?;
         Ok(parts.into_iter().map(|(chunk, part)| (chunk, part.rows)).collect())
     }
 

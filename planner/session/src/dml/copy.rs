@@ -74,9 +74,19 @@ impl Session {
         Box::pin(async move {
             let mut copy = self.copy.take().ok_or_else(no_copy)?;
             let rows = copy.maker.complete(batch.columns(), batch.num_rows());
-            if let Err(error) = async { self.send(&mut copy.writer, rows?).await }.await {
+            if let Err(error) = async { self.send_buffered(&mut copy.writer, rows?).await }.await {
                 return self.undo_firing().await.and(Err(error));
             }
+            self.copy = Some(copy);
+            Ok(())
+        })
+    }
+
+    /// Checks and writes the rows that [`Self::copy_batch`] has only buffered.
+    pub fn copy_flush(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            let mut copy = self.copy.take().ok_or_else(no_copy)?;
+            self.flush_buffered(&mut copy.writer).await?;
             self.copy = Some(copy);
             Ok(())
         })
@@ -85,6 +95,7 @@ impl Session {
     /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
     pub fn copy_finish(&mut self) -> BoxFuture<'_, Result<u64, SqlError>> {
         Box::pin(async move {
+            self.copy_flush().await?;
             let copy = self.copy.take().ok_or_else(no_copy)?;
             let finished = self.finish(copy.writer).await;
             self.end_statement(finished).await

@@ -179,9 +179,9 @@ impl Session {
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let mut rows = self.start_plan(plan, None, &writer.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
-            self.send(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
+            self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
         }
-        Ok(())
+        self.flush_buffered(writer).await
     }
 
     /// Checks an INSERT for EXPLAIN. Returns the plan of its query, if it has one.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_client::cluster::Transaction;
+use meridian_client::cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::Refusal;
@@ -32,6 +33,8 @@ pub(crate) struct TableWriter {
     pub returned: Option<Vec<RecordBatch>>,
     /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
     pub held: Vec<RecordBatch>,
+    /// Unchecked rows that wait until the number of their chunks is known.
+    sparse: SparseRowBuffer,
     /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
     own: Option<Transaction>,
     /// For each row of the last guarded batch, whether it was inserted or has updated a row.
@@ -65,6 +68,7 @@ impl TableWriter {
             rows: 0,
             returned: None,
             held: Vec::new(),
+            sparse: SparseRowBuffer::default(),
             own: None,
             upsert,
             merging: None,
@@ -134,6 +138,26 @@ impl Session {
         if batch.num_rows() > 0 {
             self.send_held(writer, false).await?;
             self.hold(writer, batch).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::send`], for one of many batches. [`Self::flush_buffered`] must follow the last one.
+    pub(crate) async fn send_buffered(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+        // Triggers may change the times of rows, or skip rows.
+        let due = match self.code.is_firing() {
+            true => Ok([writer.sparse.take(), vec![batch]].concat()),
+            false => writer.sparse.push(&writer.table, &self.gateway.cluster.catalog.current(), batch),
+        };
+        for batch in due.inspect_err(|_| self.writes(&mut writer.own).note_chunk_overflow(&writer.table))? {
+            self.send(writer, batch).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn flush_buffered(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
+        for batch in writer.sparse.take() {
+            Box::pin(self.send(writer, batch)).await?;
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ impl Call {
     /// Inserts all rows or none.
     pub async fn load(&mut self, table: &Name, rows: &RecordBatch) -> Result<u64, SqlError> {
         let target = self.start_load(table, rows.schema_ref()).await?;
-        self.load_batch(&target, rows).await?;
+        self.load_at_once(&target, rows).await?;
         self.finish_load().await
     }
 
@@ -76,7 +76,7 @@ impl Call {
             let (target, piece) = (self.start_load(table, rows.schema_ref()).await?, rows.slice(start, length));
             let loaded = match identity_count {
                 Some(identity_count) => self.load_point_batch(&target, &piece, identity_count).await,
-                None => self.load_batch(&target, &piece).await.map(|()| Vec::new()),
+                None => self.load_at_once(&target, &piece).await.map(|()| Vec::new()),
             };
             match loaded {
                 Ok(skipped) => {
@@ -96,6 +96,11 @@ impl Call {
             }
         }
         Ok(rejected)
+    }
+
+    async fn load_at_once(&mut self, target: &Target, rows: &RecordBatch) -> Result<(), SqlError> {
+        self.load_batch(target, rows).await?;
+        cancellable(&self.cancel, self.session.copy_flush()).await
     }
 
     async fn load_point_batch(

@@ -170,7 +170,11 @@ pub fn response_of(error: SqlError) -> Response {
         _ => (StatusCode::BAD_REQUEST, "invalid"),
     };
     // Clients of InfluxDB 1 read `error`, those of InfluxDB 2 `code` and `message`.
-    let body = json!({ "code": code, "message": error.message, "error": error.message, "sqlstate": error.sqlstate });
+    let mut body =
+        json!({ "code": code, "message": error.message, "error": error.message, "sqlstate": error.sqlstate });
+    if let Some(hint) = error.hint {
+        body["hint"] = hint.into();
+    }
     let challenge = (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"meridian\"")]);
     (challenge, json_response(status, &body)).into_response()
 }

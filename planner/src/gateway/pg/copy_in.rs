@@ -189,7 +189,7 @@ async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlE
     while let Some(decoded) = batches.recv().await {
         match decoded? {
             Decoded::Batch(batch, _held) => session.copy_batch(batch).await?,
-            Decoded::End => return Ok(()),
+            Decoded::End => return session.copy_flush().await,
         }
     }
     Err(decoder_lost())

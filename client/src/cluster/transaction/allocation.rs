@@ -1,0 +1,80 @@
+//! Finds the chunks of a transaction's rows, and creates missing ones up to the limit.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use meridian_proto::catalog::{Cell, Table};
+use meridian_proto::command::Command;
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::{CatalogVersion, ChunkId, Refusal, TimeUs};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{Inner, Transaction, WRITE_TIMEOUT};
+use crate::cluster::chunk_limit::NewCells;
+use crate::cluster::split::{CellRows, Parts};
+use crate::cluster::view::CatalogView;
+
+impl Transaction {
+    /// Splits the rows by chunk. Missing chunks are allocated.
+    pub(super) async fn locate(
+        &mut self,
+        table: &Arc<Table>,
+        batch: &RecordBatch,
+        version: CatalogVersion,
+    ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let parts = Parts::try_new(table, batch)?;
+        let mut view = self.inner.cluster.catalog.wait_for(version, deadline).await?;
+        let missing = parts.missing_cells(table, &view);
+        if !missing.is_empty() {
+            self.new_cells.entry(table.id).or_default().admit(table, &view, &missing)?;
+            view = self.inner.allocate(missing, deadline).await?;
+        }
+        let locate = |part: CellRows| match view.chunk_at(part.cell) {
+            Some(chunk) => Ok((chunk.id, part)),
+            // The chunk was dropped in the meantime.
+            None => Err(Refusal::Conflict(format!("table {} was changed", table.name))),
+        };
+        parts.take(table, batch)?.into_iter().map(locate).collect()
+    }
+
+    /// Notes that a statement was refused further chunks of a table before it sent their rows.
+    pub fn note_chunk_overflow(&mut self, table: &Table) {
+        self.new_cells.entry(table.id).and_modify(|cells| cells.has_overflowed = true);
+    }
+
+    /// Drops, in the background, the empty chunks that the transaction created before it reached the limit.
+    pub(super) fn drop_excess_chunks(&self) {
+        let overflowed = self.new_cells.values().filter(|cells| cells.has_overflowed);
+        let cells: Vec<Cell> = overflowed.flat_map(NewCells::cells).collect();
+        if cells.is_empty() {
+            return;
+        }
+        let (cluster, view) = (self.inner.cluster.clone(), self.inner.cluster.catalog.current());
+        let chunks: Vec<ChunkId> = cells.into_iter().filter_map(|cell| Some(view.chunk_at(cell)?.id)).collect();
+        if view.cluster_version() >= ClusterVersion::SECOND
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move {
+                if let Err(error) = cluster.drop_empty_chunks(&chunks).await {
+                    warn!(%error, "empty chunks of a refused statement were not dropped");
+                }
+            });
+        }
+    }
+}
+
+impl Inner {
+    /// Returns a view that has the new chunks.
+    async fn allocate(&self, cells: Vec<Cell>, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+        let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| TimeUs(now.as_micros() as i64));
+        let proposed = self.cluster.meta.propose(Command::AllocateChunks { cells, takes_turns: true, at }, deadline);
+        // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
+        let (_, allocated) = proposed.await.map_err(|refusal| match refusal {
+            Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
+            refusal => refusal,
+        })?;
+        self.cluster.catalog.wait_for(allocated, deadline).await
+    }
+}
