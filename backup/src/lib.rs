@@ -19,7 +19,7 @@ mod restore;
 mod restore_table;
 
 pub use choose::{Listed, Point};
-pub use load::Restored;
+pub use load::{Restored, RewindProgress};
 pub use restore_table::{Relation, TableRestore};
 pub use runner::{Runner, tell_time};
 pub use take::{BackupOptions, Taken};

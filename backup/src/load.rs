@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_client::cluster::CatalogView;
+use futures::future::BoxFuture;
+use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table};
 use meridian_proto::command::Reply;
+use meridian_proto::continuous::{Continuous, Progress};
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, TransferKind, TransferStep};
@@ -34,6 +36,9 @@ pub struct Restored {
     pub notices: Vec<String>,
 }
 
+/// Fits an aggregate's progress to rows that were loaded up to an earlier timestamp. It takes the planner to read them.
+pub type RewindProgress = for<'a> fn(&'a Cluster, &'a Continuous, Ts) -> BoxFuture<'a, Result<Progress, Refusal>>;
+
 /// The objects that a restore creates.
 pub(crate) struct Plan {
     pub kind: TransferKind,
@@ -43,6 +48,8 @@ pub(crate) struct Plan {
     pub tables: BTreeMap<TableId, Table>,
     pub objects: Vec<CatalogObject>,
     pub notices: Vec<String>,
+    /// `None` if the progress of all aggregates fits the mark.
+    pub rewind: Option<RewindProgress>,
 }
 
 struct Loads<'a> {
@@ -79,10 +86,23 @@ impl Runner {
         let bytes = images.values().flat_map(|image| objects_of(image)).map(|object| object.bytes).sum();
         let spread = Spread::of_loads(&self.cluster, lease, images.keys().copied().collect(), bytes);
         spread.run(&mut Loads { source, snapshot: plan.mark.snapshot, images }).await?;
+        self.rewind_aggregates(&mut plan).await?;
         let tables = plan.tables.len();
         plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
         lease.step(TransferStep::Publish(plan.objects)).await?;
         Ok(Restored { backup: source.backup.name(), as_of: plan.mark.time, tables, bytes, notices: plan.notices })
+    }
+
+    async fn rewind_aggregates(&self, plan: &mut Plan) -> Result<(), Refusal> {
+        let Some(rewind) = plan.rewind else { return Ok(()) };
+        for object in &mut plan.objects {
+            if let CatalogObject::Object(object) = object
+                && let Some(aggregate) = object.continuous_mut()
+            {
+                aggregate.progress = rewind(&self.cluster, aggregate, plan.mark.snapshot).await?;
+            }
+        }
+        Ok(())
     }
 
     fn fit_tables(&self, plan: &mut Plan, chunks: &[(&Chunk, &ChunkImage)]) {

@@ -2,29 +2,31 @@
 
 use std::collections::BTreeMap;
 
+use meridian_proto::Refusal;
 use meridian_proto::catalog::{CatalogObject, Table};
-use meridian_proto::continuous::Progress;
 use meridian_proto::job::{Job, JobHistory};
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{BOOTSTRAP, Role};
 use meridian_proto::sqlstate::{INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE};
 use meridian_proto::transfer::{Floors, TransferKind};
-use meridian_proto::{Refusal, Ts, wire};
 
-use crate::choose::{Point, Source};
-use crate::load::{Plan, Restored};
+use crate::choose::Point;
+use crate::load::{Plan, Restored, RewindProgress};
 use crate::runner::{Runner, deadline};
 
 impl Runner {
     /// Hypertables get `copies` replicas, or as many as they had.
-    pub async fn restore(&self, point: &Point, copies: Option<u16>) -> Result<Restored, Refusal> {
+    pub async fn restore(
+        &self,
+        point: &Point,
+        copies: Option<u16>,
+        rewind: RewindProgress,
+    ) -> Result<Restored, Refusal> {
         let view = self.cluster.confirmed_view(deadline()).await?;
         check_copies(copies, view.data_nodes().count())?;
         let (listed, candidates) = self.candidates(point, None).await?;
         let source = self.open_source(&listed, candidates[0]).await?;
         let mark = source.mark(point.as_of, None)?;
-        let earlier =
-            if mark == source.backup.cut() { None } else { Some(earlier_progress(&source, mark.snapshot).await?) };
         let floors = floors(&source.catalog);
         let mut plan = Plan {
             kind: TransferKind::Restore,
@@ -33,6 +35,7 @@ impl Runner {
             tables: BTreeMap::new(),
             objects: vec![],
             notices: vec![],
+            rewind: (mark != source.backup.cut()).then_some(rewind),
         };
         let own = view.roles().find(|role| role.id == BOOTSTRAP).and_then(|role| role.verifier.clone());
         for object in source.catalog.iter().filter(|object| !matches!(object, CatalogObject::Chunk(_))).cloned() {
@@ -42,13 +45,9 @@ impl Runner {
                     plan.tables.insert(table.id, Table { replication_factor: copies, ..table });
                 }
                 CatalogObject::Object(object) => {
-                    plan.objects.push(adapt(
-                        CatalogObject::Object(source.object_at(mark, object)),
-                        None,
-                        earlier.as_ref(),
-                    ));
+                    plan.objects.push(CatalogObject::Object(source.object_at(mark, object)))
                 }
-                object => plan.objects.push(adapt(object, own.as_ref(), earlier.as_ref())),
+                object => plan.objects.push(adapt(object, own.as_ref())),
             }
         }
         plan.notices.extend(paused_jobs(&source.catalog));
@@ -80,7 +79,7 @@ fn check_copies(copies: Option<u16>, nodes: usize) -> Result<(), Refusal> {
     }
 }
 
-fn adapt(object: CatalogObject, verifier: Option<&String>, earlier: Option<&BTreeMap<u32, Progress>>) -> CatalogObject {
+fn adapt(object: CatalogObject, verifier: Option<&String>) -> CatalogObject {
     match object {
         // The operator who runs the restore must not be locked out by it.
         CatalogObject::Role(role) if role.id == BOOTSTRAP && verifier.is_some() => {
@@ -89,32 +88,8 @@ fn adapt(object: CatalogObject, verifier: Option<&String>, earlier: Option<&BTre
         CatalogObject::Job(job) => {
             CatalogObject::Job(Job { is_scheduled: false, history: JobHistory::default(), ..job })
         }
-        CatalogObject::Object(mut object) => {
-            let before = earlier.map(|earlier| earlier.get(&object.oid).cloned().unwrap_or_default());
-            // The rows of refreshes after the mark are cut away, so their progress must go too.
-            if let Some((aggregate, before)) = object.continuous_mut().zip(before) {
-                let stale = before.stale.with(aggregate.progress.stale.ranges()).bounded();
-                aggregate.progress = Progress { stale, ..before };
-            }
-            CatalogObject::Object(object)
-        }
         object => object,
     }
-}
-
-/// The progress of the continuous aggregates in the backup before.
-async fn earlier_progress(source: &Source, upto: Ts) -> Result<BTreeMap<u32, Progress>, Refusal> {
-    let Some(earlier) = source.earlier.as_ref().filter(|earlier| earlier.cut().snapshot <= upto) else {
-        return Ok(BTreeMap::new());
-    };
-    let mut progress = BTreeMap::new();
-    let wire::BackupContents { catalog, .. } = source.store.contents(earlier).await?;
-    for object in catalog {
-        if let CatalogObject::Object(object) = object.try_into()? {
-            progress.extend(object.continuous().map(|aggregate| (object.oid, aggregate.progress.clone())));
-        }
-    }
-    Ok(progress)
 }
 
 fn floors(catalog: &[CatalogObject]) -> Floors {

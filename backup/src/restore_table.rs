@@ -15,7 +15,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, TransferKind};
-use meridian_proto::{ClusterId, Refusal, RoleId, TableId};
+use meridian_proto::{ClusterId, Refusal, RoleId, SqlType, TableId};
 
 use crate::choose::{Point, Source};
 use crate::load::{Plan, Restored};
@@ -46,6 +46,8 @@ pub struct TableRestore {
     pub point: Point,
     /// The owner, if the table's own is gone.
     pub caller: RoleId,
+    /// Makes a table's expressions name the second sequence of each pair instead of the first. It takes a parser.
+    pub redirect_sequences: fn(&mut Table, &[(&Object, Object)]),
 }
 
 /// A table of a backup on its way into a catalog.
@@ -109,10 +111,20 @@ impl Runner {
             return Err(Refusal::Protocol("the catalog gave no OIDs".to_owned()));
         };
         adoption.renumber(old_oids.into_iter().zip(first..).collect());
-        let mut objects = adoption.adopt_sequences(mark);
+        let sequences = adoption.adopt_sequences(mark);
+        (asked.redirect_sequences)(&mut adoption.table, &sequences);
+        let mut objects: Vec<_> = sequences.into_iter().map(|(_, new)| CatalogObject::Object(new)).collect();
         objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, asked.caller)));
         let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
-        Ok(Plan { kind: TransferKind::TableRestore, mark, floors: Floors::default(), tables, objects, notices })
+        Ok(Plan {
+            kind: TransferKind::TableRestore,
+            mark,
+            floors: Floors::default(),
+            tables,
+            objects,
+            notices,
+            rewind: None,
+        })
     }
 }
 
@@ -197,7 +209,8 @@ impl<'a> Adoption<'a> {
                 let Some(old) = stored.iter().find(|object| object.oid == *oid & !ARRAY_OID_BIT) else { continue };
                 let Some(fitting) = namesake(view, old).filter(|now| holds_values_of(now, old, view, &stored)) else {
                     let message = format!("type \"{}\" of column \"{}\" is gone or has changed", old.name, column.name);
-                    return Err(with_hint(UNDEFINED_OBJECT, message, "Create the type as it was.".to_owned()));
+                    let hint = format!("Create the type as it was: {}", definitions_of(old, &stored).join(" "));
+                    return Err(with_hint(UNDEFINED_OBJECT, message, hint));
                 };
                 *oid = fitting.oid | (*oid & ARRAY_OID_BIT);
             }
@@ -217,23 +230,20 @@ impl<'a> Adoption<'a> {
         self.oids = oids;
     }
 
-    fn adopt_sequences(&mut self, mark: TimeMark) -> Vec<CatalogObject> {
+    /// The table's sequences in the backup, each with its copy.
+    fn adopt_sequences(&mut self, mark: TimeMark) -> Vec<(&'a Object, Object)> {
         let mut adopted = Vec::new();
         for old in self.sequences() {
             let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
             let mut object =
                 Object { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
             object.database = self.table.database;
-            let next_value = format!("nextval('{}')", path_of(&object).replace('\'', "''"));
             if let ObjectKind::Sequence(sequence) = &mut object.kind
-                && let Some((table, id)) = &mut sequence.owner
+                && let Some((table, _)) = &mut sequence.owner
             {
                 *table = self.table.id;
-                let column = self.table.schema.columns.iter_mut().find(|column| column.id == *id);
-                let default = column.and_then(|column| column.default.as_mut());
-                default.filter(|text| is_next_value(text)).into_iter().for_each(|text| text.clone_from(&next_value));
             }
-            adopted.push(CatalogObject::Object(object));
+            adopted.push((old, object));
         }
         adopted
     }
@@ -289,7 +299,9 @@ impl<'a> Adoption<'a> {
         let aggregate = self.objects().find(|of| of.continuous().is_some_and(|of| of.materialization == self.old.id));
         let aggregate =
             aggregate.map(|of| format!("\"{name}\" is a hypertable with the stored rows of \"{}\"", of.name));
-        [self.left_out(), needed, roles, aggregate].into_iter().flatten().collect()
+        let was_view = self.objects().filter_map(Object::materialized).any(|view| view.table == self.old.id);
+        let view = was_view.then(|| format!("\"{name}\" is a plain table with the rows of a materialized view"));
+        [self.left_out(), needed, roles, aggregate, view].into_iter().flatten().collect()
     }
 
     /// The routines and sequences that the table's expressions name, and that this cluster lacks.
@@ -378,7 +390,9 @@ fn mentions(text: &str, name: &str) -> bool {
 fn holds_values_of(now: &Object, old: &Object, view: &CatalogView, stored: &[&Object]) -> bool {
     let is_alike = |(now, old): (&Column, &Column)| {
         let used_now = view.objects().find(|of| Some(of.oid) == now.user_type());
-        now.type_name() == old.type_name()
+        // Fields are stored by position, so another name there would get the value of another field.
+        now.name == old.name
+            && now.type_name() == old.type_name()
             && match (used_now, stored.iter().find(|of| Some(of.oid) == old.user_type())) {
                 (Some(now), Some(old)) => holds_values_of(now, old, view, stored),
                 (now, old) => now.is_none() && old.is_none(),
@@ -397,18 +411,44 @@ fn holds_values_of(now: &Object, old: &Object, view: &CatalogView, stored: &[&Ob
         }
 }
 
-/// Whether a DEFAULT is nothing but the call that a serial or identity column has.
-fn is_next_value(default: &str) -> bool {
-    let argument = default.strip_prefix("nextval('").and_then(|rest| rest.rsplit_once('\''));
-    argument.is_some_and(|(path, end)| !path.replace("''", "").contains('\'') && [")", "::regclass)"].contains(&end))
+/// The definitions of a type of the backup and of the types that it uses, those first.
+fn definitions_of(object: &Object, stored: &[&Object]) -> Vec<String> {
+    let used = |column: &Column| stored.iter().find(|used| Some(used.oid) == column.user_type());
+    let type_of = |column: &Column| match used(column) {
+        Some(used) if column.domain_oid().is_none() && matches!(column.sql_type, SqlType::Array(_)) => {
+            format!("{}[]", path_of(used))
+        }
+        Some(used) => path_of(used),
+        None => column.type_name(),
+    };
+    let (kind, definition) = match &object.kind {
+        ObjectKind::Enum(labels) => {
+            let labels: Vec<_> = labels.iter().map(|label| format!("'{}'", label.replace('\'', "''"))).collect();
+            ("TYPE", format!("ENUM ({})", labels.join(", ")))
+        }
+        ObjectKind::Domain(domain) => {
+            let checks = domain.checks.iter().filter_map(|check| match &check.kind {
+                ConstraintKind::Check(condition) => Some(format!(" CHECK ({condition})")),
+                _ => None,
+            });
+            let not_null = if domain.value.not_null { " NOT NULL" } else { "" };
+            ("DOMAIN", format!("{}{not_null}{}", type_of(&domain.value), checks.collect::<String>()))
+        }
+        _ => {
+            let fields = object.parts().iter().map(|field| format!("{} {}", quoted(&field.name), type_of(field)));
+            ("TYPE", format!("({})", fields.collect::<Vec<_>>().join(", ")))
+        }
+    };
+    let inner = object.parts().iter().filter_map(used).flat_map(|used| definitions_of(used, stored));
+    let mut seen = BTreeSet::new();
+    let all = inner.chain([format!("CREATE {kind} {} AS {definition};", path_of(object))]);
+    all.filter(|text| seen.insert(text.clone())).collect()
 }
 
 fn path_of(object: &Object) -> String {
-    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_';
-    let quoted =
-        |name: &str| match name.chars().all(is_plain) && !name.starts_with(|first: char| first.is_ascii_digit()) {
-            true => name.to_owned(),
-            false => format!("\"{}\"", name.replace('"', "\"\"")),
-        };
     format!("{}.{}", quoted(&object.namespace), quoted(&object.name))
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
@@ -147,6 +148,15 @@ impl Aggregate {
 pub fn time_column(table: &Table) -> Result<&Column, SqlError> {
     let column = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
     column.ok_or_else(|| SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name)))
+}
+
+/// The range with two stored values of a time column. It is not empty, even for `infinity`.
+pub fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
+    let us = |value: i64| match time {
+        SqlType::Date => date_time(value.clamp(i32::MIN.into(), i32::MAX.into()) as i32).0,
+        _ => value,
+    };
+    TimeRange { start: TimeUs(us(min).min(i64::MAX - 1)), end: TimeUs(us(max).saturating_add(1)) }
 }
 
 /// The outer bounds of the times are conditions of their own, by which chunks are pruned.

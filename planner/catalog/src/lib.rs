@@ -14,6 +14,8 @@ mod past;
 pub mod new_objects;
 mod composites;
 pub mod continuous;
+mod rewind;
+pub mod copied_sequences;
 mod virtual_table;
 mod usage;
 pub mod routines;

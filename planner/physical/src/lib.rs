@@ -13,6 +13,7 @@ pub mod remote_scan;
 pub mod keyed;
 pub mod maintenance;
 pub mod survey;
+pub mod latest_time;
 pub mod table;
 pub mod side;
 pub mod estimate;

@@ -2,8 +2,9 @@
 //! read again with the time zone, the date style, the clock and the search path of each session.
 
 use meridian_planner_base::error::{Place, SqlError};
-use sqlparser::tokenizer::{Location, Token};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
+use crate::name::Name;
 use crate::tokens::tokenize;
 
 /// The text with other contents in the quoted literals at these places.
@@ -24,6 +25,40 @@ pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<Stri
         }
     }
     Ok(fixed)
+}
+
+/// The text of an expression after `replace` has seen each literal that names a relation. No catalog is asked, since
+/// the relation may be gone.
+pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<String>) -> Result<String, SqlError> {
+    let mut tokens = tokenize(text)?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let mut mapped = text.to_owned();
+    for (at, token) in tokens.iter().enumerate().rev() {
+        let content = match &token.token {
+            Token::SingleQuotedString(content) | Token::EscapedStringLiteral(content) => content,
+            Token::DollarQuotedString(content) => &content.value,
+            _ => continue,
+        };
+        if is_regclass(&tokens[..at], &tokens[at + 1..])
+            && let Some(path) = Name::parse(content).ok().as_ref().and_then(replace)
+        {
+            let span = offset_of(text, token.span.start)..offset_of(text, token.span.end);
+            mapped.replace_range(span, &format!("'{}'", path.replace('\'', "''")));
+        }
+    }
+    Ok(mapped)
+}
+
+/// Whether the literal between these tokens is cast to `regclass`, or is the first argument of a sequence function.
+fn is_regclass(before: &[TokenWithSpan], after: &[TokenWithSpan]) -> bool {
+    let is_word = |token: &TokenWithSpan, words: &[&str]| matches!(&token.token, Token::Word(word) if words.contains(&word.value.to_lowercase().as_str()));
+    let is_significant = |token: &&TokenWithSpan| {
+        !matches!(token.token, Token::LParen | Token::RParen | Token::DoubleColon | Token::Period)
+            && !is_word(token, &["cast", "as", "text", "pg_catalog"])
+    };
+    let (previous, next) = (before.iter().rfind(is_significant), after.iter().find(is_significant));
+    previous.is_some_and(|token| is_word(token, &["nextval", "currval", "setval", "regclass"]))
+        || next.is_some_and(|token| is_word(token, &["regclass"]))
 }
 
 /// The bytes before a location, whose lines and characters count from 1.

@@ -17,6 +17,8 @@ use meridian_store::Backup;
 use tokio::time::Instant;
 
 use super::{Answer, Call, nothing, record_text};
+use crate::copied_sequences::redirect_sequences;
+use crate::rewind::rewind_progress;
 use crate::virtual_table::{text, texts, time};
 
 /// PostgreSQL's limit for the name of a restore point.
@@ -47,7 +49,7 @@ pub(super) async fn restore_cluster(mut call: Call) -> Answer {
     let (backup, as_of, copies) = (call.text()?, call.any_time()?, call.integer()?);
     let point = point(backup, as_of, call.text()?)?;
     let copies = copies.map(u16::try_from).transpose().map_err(|_| invalid("invalid replication factor"))?;
-    call.tell_restored(runner.restore(&point, copies).await?)
+    call.tell_restored(runner.restore(&point, copies, rewind_progress).await?)
 }
 
 /// `restore_table(table_name, new_name, backup, as_of, cluster, database)`
@@ -61,6 +63,7 @@ pub(super) async fn restore_table(mut call: Call) -> Answer {
         target: Arc::clone(call.catalog.view.database_by_name(&call.catalog.database)?),
         search_path: call.catalog.search_path.clone(),
         caller: call.catalog.actor.role,
+        redirect_sequences,
     };
     call.tell_restored(runner.restore_table(&asked).await?)
 }

@@ -4,14 +4,14 @@
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::continuous::{Aggregate, time_column};
+use meridian_planner_catalog::continuous::{Aggregate, range_of, time_column};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::continuous::{Batches, ContinuousStatement, Refresh};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
 
-use super::refresh::{find, range_of};
+use super::refresh::find;
 use crate::ddl::done;
 use crate::session::Session;
 

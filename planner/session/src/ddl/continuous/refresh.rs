@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::continuous::{Aggregate, time_column};
+use meridian_planner_catalog::continuous::{Aggregate, range_of, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::{batches_of, refresh_of_job, time_bound};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
@@ -185,15 +184,6 @@ pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, R
     catalog
         .aggregate_by_oid(view)
         .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
-}
-
-/// The range with two stored values of a time column. It is not empty, even for `infinity`.
-pub(super) fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
-    let us = |value: i64| match time {
-        SqlType::Date => date_time(value.clamp(i32::MIN.into(), i32::MAX.into()) as i32).0,
-        _ => value,
-    };
-    TimeRange { start: TimeUs(us(min).min(i64::MAX - 1)), end: TimeUs(us(max).saturating_add(1)) }
 }
 
 fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {

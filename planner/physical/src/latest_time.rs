@@ -1,0 +1,48 @@
+//! The latest time in a hypertable that no statement can name yet, such as one that is being restored.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::physical_plan::execute_stream;
+use futures::TryStreamExt;
+use meridian_client::cluster::CatalogView;
+use meridian_fragment::ChunkScanExec;
+use meridian_planner_base::errors::external;
+use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::row_hash::numbers_of_times;
+
+use crate::prune::{Target, Targets, route};
+use crate::remote_scan::RemoteScanExec;
+use crate::source::FragmentSource;
+
+/// The greatest stored value of the time column; `None` without rows. Only the last interval with rows is read.
+pub async fn latest_time(
+    view: &CatalogView,
+    table: &Arc<Table>,
+    source: Arc<dyn FragmentSource>,
+) -> Result<Option<i64>> {
+    let column = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
+    let Some(column) = column else { return Ok(None) };
+    for targets in newest_first(view, table)? {
+        let leaf = ChunkScanExec::try_new(table.id, table.schema.version, table.schema.arrow(), vec![column], vec![])?;
+        let targets = Arc::new(Targets { targets, ..Targets::default() });
+        let scan = RemoteScanExec::try_new(Arc::clone(table), targets, Arc::new(leaf), Arc::clone(&source))?;
+        let (mut batches, mut latest) = (execute_stream(Arc::new(scan), Arc::default())?, None);
+        while let Some(batch) = batches.try_next().await? {
+            latest = latest.max(arrow::compute::max(&numbers_of_times(batch.column(0))?));
+        }
+        if latest.is_some() {
+            return Ok(latest);
+        }
+    }
+    Ok(None)
+}
+
+/// The targets of each chunk interval.
+fn newest_first(view: &CatalogView, table: &Table) -> Result<Vec<Vec<Target>>> {
+    let mut chunks: Vec<&Chunk> = view.chunks_of(table.id).map(AsRef::as_ref).collect();
+    chunks.sort_by_key(|chunk| Reverse(chunk.range.start));
+    let intervals = chunks.chunk_by(|left, right| left.range == right.range);
+    intervals.map(|chunks| route(view, chunks.iter().copied()).map_err(external)).collect()
+}
