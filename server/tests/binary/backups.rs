@@ -1,5 +1,6 @@
 //! Backups and restores: what comes back is what was there at one moment.
 
+mod definitions;
 mod faults;
 mod s3;
 

@@ -216,7 +216,12 @@ impl Session {
             }
             RoleStatement::DropOwned { roles } => {
                 let roles = self.roles_of(roles, &catalog)?;
-                let commands = drop_owned(&roles, &catalog)?;
+                let mut commands = drop_owned(&roles, &catalog)?;
+                if let Some(release) = catalog.release_backup_policy(&roles) {
+                    let message = "the cluster's backup policy stays, and passes to the bootstrap superuser";
+                    self.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
+                    commands.push(release);
+                }
                 let mut tables = catalog.tables();
                 tables.retain(|table| roles.contains(&catalog.view.access(table.id.0).owner));
                 self.lock_for_drop(&tables, cancel).await?;
@@ -779,7 +784,7 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
     }
     let jobs =
         catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
-    commands.extend(jobs.map(|job| Command::DropJob { id: job.id }));
+    commands.extend(jobs.filter(|job| !job.is_backup_policy()).map(|job| Command::DropJob { id: job.id }));
     commands.append(&mut last);
     Ok(commands)
 }

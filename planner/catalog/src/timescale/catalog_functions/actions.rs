@@ -4,6 +4,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::command::{AlterJob, Command, Reply};
 use meridian_proto::job::{Action, Job, JobHistory, Schedule};
+use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR};
 use meridian_proto::{JobId, RoleId, TableId, TimeUs};
 
@@ -67,25 +68,34 @@ impl StatementCatalog {
     /// The commands of REASSIGN OWNED for users' jobs.
     pub fn reassign_jobs(&self, from: &[RoleId], to: RoleId) -> Result<Vec<Command>, SqlError> {
         let mut commands = Vec::new();
-        for job in self.jobs() {
-            let Job { id, config, schedule, is_scheduled, action, .. } = Job::clone(&job);
-            let Some(action) = action.filter(|action| from.contains(&action.owner)) else { continue };
+        // Only superusers take backups, so the backup policy would fail under any other owner.
+        let takes_backups = self.view.roles().any(|role| role.id == to && role.is_superuser);
+        for job in self.jobs().iter().filter(|job| takes_backups || !job.is_backup_policy()) {
+            let Some(action) = job.action.as_ref().filter(|action| from.contains(&action.owner)) else { continue };
             if !self.actor.acts_as(action.owner) || !self.actor.is_member(to) {
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied to reassign objects"));
             }
-            let action = Some(Action { owner: to, ..action });
-            commands.push(Command::AlterJob(Box::new(AlterJob {
-                id,
-                config,
-                schedule,
-                is_scheduled,
-                next_start: None,
-                action,
-                name: None,
-            })));
+            commands.push(change_owner(job, Action { owner: to, ..action.clone() }));
+        }
+        if !takes_backups {
+            commands.extend(self.release_backup_policy(from));
         }
         Ok(commands)
     }
+
+    /// The command that passes the cluster's backup policy from one of these roles to the bootstrap role. Only a
+    /// superuser may have a job run as that role.
+    pub fn release_backup_policy(&self, from: &[RoleId]) -> Option<Command> {
+        let job = self.jobs().into_iter().find(|job| job.is_backup_policy())?;
+        let action = job.action.clone().filter(|action| self.actor.is_superuser && from.contains(&action.owner))?;
+        Some(change_owner(&job, Action { owner: BOOTSTRAP, ..action }))
+    }
+}
+
+fn change_owner(job: &Job, action: Action) -> Command {
+    let Job { id, config, schedule, is_scheduled, .. } = job.clone();
+    let action = Some(action);
+    Command::AlterJob(Box::new(AlterJob { id, config, schedule, is_scheduled, next_start: None, action, name: None }))
 }
 
 /// The routine that a job calls.
