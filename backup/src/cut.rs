@@ -8,7 +8,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_client::cluster::sequence_reached;
 use meridian_proto::catalog::Setting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
-use meridian_proto::database::Database;
+use meridian_proto::database::{Database, bucket_setting};
 use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object, ObjectKind, Sequence};
 use meridian_proto::time_mark::TimeMark;
@@ -97,6 +97,10 @@ impl Cut {
             let name = sequence_reached(object.oid);
             let reached = view.setting(&name).map(str::to_owned);
             catalog.extend(reached.map(|value| CatalogObject::Setting(Setting { name, value })));
+        }
+        for name in oids.iter().copied().map(bucket_setting) {
+            let bucket = view.setting(&name).map(str::to_owned);
+            catalog.extend(bucket.map(|value| CatalogObject::Setting(Setting { name, value })));
         }
         catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
         let home = |job: &Job| if job.action.is_some() { job.database.0 } else { job.table.0 };

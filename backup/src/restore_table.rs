@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_client::cluster::CatalogView;
-use meridian_proto::catalog::{CatalogObject, Table, TableKind};
+use meridian_proto::catalog::{CatalogObject, Setting, Table, TableKind};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
-use meridian_proto::database::{Database, Databases, stored_or_initial};
+use meridian_proto::database::{Database, Databases, bucket_setting, stored_or_initial};
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
@@ -248,9 +248,12 @@ impl<'a> Adoption<'a> {
         adopted
     }
 
-    /// Owners, grants and comments of the table and its parts. Roles are found by their names.
+    /// Owners, grants, comments and the bucket of the table and its parts. Roles are found by their names.
     fn adopt_attachment(&self, object: &CatalogObject, caller: RoleId) -> Option<CatalogObject> {
         match object {
+            CatalogObject::Setting(setting) if setting.name == bucket_setting(self.old.id.0) => {
+                Some(CatalogObject::Setting(Setting { name: bucket_setting(self.table.id.0), ..setting.clone() }))
+            }
             CatalogObject::Comment(comment) => {
                 Some(CatalogObject::Comment(Comment { object: *self.oids.get(&comment.object)?, ..comment.clone() }))
             }

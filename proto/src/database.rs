@@ -97,6 +97,12 @@ pub fn restoring_setting(database: DatabaseId) -> String {
     }
 }
 
+/// The cluster's setting that names the InfluxDB bucket for which ingest uses the table or schema with this OID.
+#[must_use]
+pub fn bucket_setting(oid: u32) -> String {
+    format!("ingest.bucket.{oid}")
+}
+
 #[must_use]
 pub fn no_database(name: &str) -> Refusal {
     Refusal::catalog(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))

@@ -205,6 +205,7 @@ impl Catalog {
         self.objects.remove(&oid);
         self.changed.insert(CatalogObjectKey::Object(oid));
         self.forget_access(oid);
+        self.forget_bucket(oid);
         // No setting is refused when it is removed.
         _ = self.set_setting(sequence_reached(oid), None);
     }

@@ -4,6 +4,8 @@
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{CatalogObjectKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::Reply;
+use meridian_proto::database::bucket_setting;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::time_mark::RESTORE_POINT_PREFIX;
 
@@ -39,6 +41,14 @@ impl Catalog {
         }
         self.changed.insert(CatalogObjectKey::Setting(name));
         Ok(Reply::Done)
+    }
+
+    /// Forgets the bucket of a dropped table or schema. Members of 0.2.0 would keep it, and catalogs must agree (R43).
+    pub(super) fn forget_bucket(&mut self, oid: u32) {
+        if self.cluster_version() >= ClusterVersion::SECOND {
+            // No setting is refused when it is removed.
+            _ = self.set_setting(bucket_setting(oid), None);
+        }
     }
 
     /// Forgets the oldest restore point if there are too many. Its backup stays.

@@ -81,6 +81,7 @@ impl Catalog {
         self.drop_owned_objects(id);
         self.drop_jobs_of(id);
         self.forget_access(id.0);
+        self.forget_bucket(id.0);
         if let Some(table) = self.tables.remove(&id) {
             self.names.remove(&name_of(&table));
             self.changed.insert(CatalogObjectKey::Table(id));

@@ -57,6 +57,7 @@ pub use self::expressions::Spelling;
 pub use self::extensions::is_optional_extension;
 pub(crate) use self::functions::find as find_function;
 pub(crate) use self::objects::StatementObjects;
+pub use self::relations::is_built_in_schema;
 pub(crate) use self::sequence_state::sequence_table;
 pub(crate) use self::statements::statements_view;
 use self::values::batch;

@@ -8,6 +8,7 @@ mod admin;
 mod backup_commands;
 mod backups;
 mod bare_columns;
+mod buckets;
 mod certificates;
 mod changes;
 mod chunk_limit;

@@ -38,6 +38,12 @@ pub(super) const SCHEMAS: [(u32, &str); 7] = [
     (15_812, MERIDIAN_INFORMATION),
 ];
 
+/// Whether every database has a schema of this name.
+#[must_use]
+pub fn is_built_in_schema(name: &str) -> bool {
+    SCHEMAS.iter().any(|(_, known)| *known == name)
+}
+
 /// OID of the first view in `timescaledb_information`.
 const INFORMATION_VIEW_OID: u32 = 15_901;
 

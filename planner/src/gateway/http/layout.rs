@@ -13,11 +13,13 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::schema::Column;
 use ring::digest::{SHA256, digest};
 
 use super::points::{Group, Protocol, TIME};
 use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
+use crate::gateway::columnar::import::column_type;
 
 /// The column with the hash of a point's tags.
 const SERIES: &str = "_series";
@@ -134,6 +136,41 @@ pub fn create_table(protocol: Protocol, table: &Name, group: &Group, view: &Cata
          SELECT add_compression_policy({}, INTERVAL '{COMPRESS_AFTER}', if_not_exists => true)",
         literal(&name)
     ))
+}
+
+/// The definition for another bucket's copy of a table. Buckets may disagree about the type of a field, so a column
+/// that ingest has made takes the group's type if it could not hold the group's values.
+pub fn with_field_types(protocol: Protocol, table: &Table, group: &Group) -> Result<Table, SqlError> {
+    use SqlType::{Bool, Float8, Int8, Numeric, Text};
+    let (layout, mut copy) = (Layout::of(protocol, Some(table)), table.clone());
+    let has_expressions = !table.generated.is_empty()
+        || table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::Check(_)));
+    if !layout.has_series || has_expressions {
+        return Ok(copy);
+    }
+    let fitted = layout.fit(group)?;
+    for field in &fitted.rows.schema_ref().fields()[fitted.identity_count..] {
+        let sent = column_type(field)?;
+        if let Some(column) = copy.schema.columns.iter_mut().find(|column| column.name == *field.name())
+            && (column.default.is_none() && column.modifier.is_none())
+            && matches!(
+                (&column.sql_type, &sent),
+                (Bool | Text, _) | (Int8, Float8) | (Int8 | Float8 | Numeric(_), Bool | Text)
+            )
+        {
+            column.sql_type = sent;
+        }
+    }
+    Ok(copy)
+}
+
+/// Gives a group's points other series, so that they replace no point of the bucket that the table belongs to.
+pub fn with_salted_series(group: &Group, salt: &str) -> Group {
+    let (mask, mut group) = (digest(&SHA256, salt.as_bytes()), group.clone());
+    for id in &mut group.ids {
+        id.series.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
+    }
+    group
 }
 
 /// The statement that adds the columns of a fitted group.

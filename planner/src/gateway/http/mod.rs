@@ -8,6 +8,9 @@ mod line_protocol;
 mod remote_write;
 
 mod layout;
+mod buckets;
+mod table_copy;
+mod assignments;
 mod merge;
 mod write;
 pub mod probes;
@@ -36,7 +39,8 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use self::points::Points;
+use self::buckets::Bucket;
+use self::points::{Points, Protocol};
 use self::probes::json_response;
 use self::write::Wishes;
 use super::call::Caller;
@@ -71,8 +75,7 @@ async fn write_lines(caller: Arc<Caller>, request: Request, usual: &str) -> Resu
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
     let wishes = Wishes {
-        schema: parameter(&uri, "schema"),
-        database: given("db").or_else(|| given("bucket")),
+        bucket: Bucket::new(Protocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
     let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us());
@@ -86,7 +89,9 @@ async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Reque
         return Err(response_of(SqlError::unsupported("only version 1.0 of remote write is supported")));
     }
     let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    let wishes = Wishes { schema: parameter(request.uri(), "schema"), database: None, accepts_partial: true };
+    let bucket =
+        Bucket::new(Protocol::RemoteWrite, &caller.permit.database.name, |name| parameter(request.uri(), name));
+    let wishes = Wishes { bucket, accepts_partial: true };
     write(caller, request, wishes, |body| remote_write::decode(body.into(), table)).await.map_err(response_of)
 }
 

@@ -6,12 +6,13 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_proto::database::MAIN_NAME;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::write::schema_of;
+use super::buckets::home_of;
 use crate::gateway::pg::{Destination, Door};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -45,8 +46,8 @@ pub async fn create_database(door: &Door, query: &str) -> Result<Response, SqlEr
     let (view, bucket) = (door.newest_catalog().await?, Destination::Bucket(database.to_owned()));
     let text = match view.database_by_name(bucket.name(&view))? {
         main if main.name == MAIN_NAME => format!(
-            "points of database \"{database}\" go to schema \"{}\"",
-            schema_of(database, &view.of_database(main.id))
+            "points of database \"{database}\" go to schema \"{}\", unless another database has their table",
+            home_of(database, &view.of_database(main.id)).map_or(PUBLIC, |schema| &schema.name)
         ),
         other => format!("points of database \"{database}\" go to the SQL database \"{}\"", other.name),
     };

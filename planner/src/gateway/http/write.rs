@@ -6,20 +6,18 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::database::MAIN_NAME;
-use meridian_proto::object::ObjectKind;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, SERIALIZATION_FAILURE, TOO_MANY_COLUMNS, UNDEFINED_COLUMN,
     UNDEFINED_TABLE,
 };
 
-use super::layout::{Layout, add_columns, create_table, shortened};
+use super::assignments::{assign_tables, create_copy};
+use super::buckets::{Bucket, TableRoute};
+use super::layout::{Layout, add_columns, create_table, with_field_types, with_salted_series};
 use super::merge::{United, select, unite};
 use super::points::{Group, Points, Protocol, Skipped, TIME};
 use crate::gateway::call::Call;
@@ -30,9 +28,7 @@ const ATTEMPTS: usize = 8;
 
 /// The parameters of a request that concern all its points.
 pub struct Wishes {
-    pub schema: Option<String>,
-    /// InfluxDB's database or bucket.
-    pub database: Option<String>,
+    pub bucket: Bucket,
     /// Whether the good points are kept if there are bad ones.
     pub accepts_partial: bool,
 }
@@ -46,44 +42,18 @@ struct Prepared {
 }
 
 pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<(), SqlError> {
-    let schema = match (wishes.schema, &wishes.database) {
-        (Some(schema), _) => schema,
-        (None, Some(bucket)) if !is_database(bucket, call.session.database()) => {
-            let view = call.newest_catalog().await?;
-            let schema = schema_of(bucket, &view);
-            // Released versions ignored the database, and their senders must go on writing to the same tables.
-            let is_older = |name: String| {
-                let has_no_series = |table: &Arc<Table>| !Layout::of(points.protocol, Some(table)).has_series;
-                view.table_by_name(schema, &name).is_none()
-                    && view.table_by_name(PUBLIC, &name).is_some_and(has_no_series)
-            };
-            if points.groups.iter().any(|group| is_older(shortened(&group.table))) { PUBLIC } else { schema }.to_owned()
-        }
-        (None, _) => PUBLIC.to_owned(),
-    };
     for _ in 1..ATTEMPTS {
-        match attempt(call, &schema, &points, wishes.accepts_partial).await {
+        match attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await {
             Err(error) if error.sqlstate.starts_with("40") => call.session.on_error().await,
             result => return result,
         }
     }
-    attempt(call, &schema, &points, wishes.accepts_partial).await
+    attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await
 }
 
-/// Whether a bucket has chosen the call's database, and so names no schema.
-fn is_database(bucket: &str, database: &str) -> bool {
-    database != MAIN_NAME && (bucket == database || bucket.split('/').next() == Some(database))
-}
-
-/// The schema with the name of a database, or else `public`. A bucket may name a retention policy after a slash.
-pub fn schema_of<'a>(database: &'a str, view: &CatalogView) -> &'a str {
-    let exists = |name: &&str| view.objects().any(|of| matches!(of.kind, ObjectKind::Schema) && of.name == *name);
-    [Some(database), database.split('/').next()].into_iter().flatten().find(exists).unwrap_or(PUBLIC)
-}
-
-async fn attempt(call: &mut Call, schema: &str, points: &Points, accepts_partial: bool) -> Result<(), SqlError> {
+async fn attempt(call: &mut Call, bucket: &Bucket, points: &Points, accepts_partial: bool) -> Result<(), SqlError> {
     let mut skipped = points.skipped.clone();
-    let tables = prepare_tables(call, schema, points, &mut skipped).await?;
+    let tables = prepare_tables(call, bucket, points, &mut skipped).await?;
     call.session.begin_implicit().await;
     for prepared in &tables {
         let inserted = insert(call, prepared, &mut skipped).await;
@@ -103,27 +73,72 @@ async fn attempt(call: &mut Call, schema: &str, points: &Points, accepts_partial
 /// Returns the tables by name. Requests that lock them in the same order seldom deadlock.
 async fn prepare_tables(
     call: &mut Call,
-    schema: &str,
+    bucket: &Bucket,
     points: &Points,
     skipped: &mut Skipped,
 ) -> Result<Vec<Prepared>, SqlError> {
-    let name_of = |table: &str| Name { schema: Some(schema.to_owned()), name: shortened(table) };
+    let mut routes = routes_of(call, bucket, points).await?;
     let mut ready = BTreeMap::<&str, Vec<&Group>>::new();
     for group in &points.groups {
-        match prepare(call, points.protocol, &name_of(&group.table), group).await {
+        let Some(route) = routes.get_mut(group.table.as_str()) else { continue };
+        match prepare_route(call, bucket, points.protocol, route, group).await {
             Ok(()) => ready.entry(&group.table).or_default().push(group),
             Err(error) if is_about_group(&error) => skipped.add(group.origins[0], group.origins.len(), error),
             Err(error) => return Err(error),
         }
     }
-    let mut tables = Vec::new();
-    for (name, groups) in ready.into_iter().map(|(table, groups)| (name_of(table), groups)) {
+    let (mut tables, mut own) = (Vec::new(), Vec::new());
+    for (measurement, TableRoute { name, is_shared, .. }) in routes {
+        let Some(groups) = ready.remove(measurement) else { continue };
         let table = table_now(call, &name);
         let layout = Layout::of(points.protocol, table.as_deref());
-        let groups = groups.into_iter().map(|group| layout.fit(group)).collect::<Result<_, _>>()?;
+        let fit = |group: &Group| match is_shared {
+            true => layout.fit(&with_salted_series(group, bucket.salt())),
+            false => layout.fit(group),
+        };
+        let groups = groups.into_iter().map(fit).collect::<Result<_, _>>()?;
+        own.extend(table.clone().filter(|_| !is_shared));
         tables.push(Prepared { name, table, groups });
     }
+    assign_tables(call, bucket, &own).await?;
     Ok(tables)
+}
+
+/// This node's catalog suffices for tables that are the bucket's or nobody's, since `assign_tables` checks them again.
+async fn routes_of<'a>(
+    call: &mut Call,
+    bucket: &Bucket,
+    points: &'a Points,
+) -> Result<BTreeMap<&'a str, TableRoute>, SqlError> {
+    if !bucket.follows_schemas() {
+        let routes = bucket.route(&call.catalog(), &call.permit.role, points);
+        if routes.values().all(|route| route.taken.is_none() && !route.is_shared) {
+            return Ok(routes);
+        }
+    }
+    let view = call.newest_catalog().await?;
+    Ok(bucket.route(&view, &call.permit.role, points))
+}
+
+/// Leads the route to a copy if its table is another bucket's, and makes the table fit a group.
+async fn prepare_route(
+    call: &mut Call,
+    bucket: &Bucket,
+    protocol: Protocol,
+    route: &mut TableRoute,
+    group: &Group,
+) -> Result<(), SqlError> {
+    if let Some(taken) = &route.taken {
+        // Only a sender that may write to the table gets a copy of it.
+        let probed = call.load(&route.name, &group.rows.project(&[0])?.slice(0, 0)).await;
+        if table_now(call, &route.name).is_none_or(|table| table.id != taken.id) {
+            return Err(changed(&route.name));
+        }
+        probed?;
+        route.name.schema = Some(create_copy(call, bucket, &with_field_types(protocol, taken, group)?).await?);
+        route.taken = None;
+    }
+    prepare(call, protocol, &route.name, group).await
 }
 
 /// Makes the table fit a group. A load of no rows tells what is missing.

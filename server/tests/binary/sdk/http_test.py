@@ -69,8 +69,9 @@ class Http(unittest.TestCase):
             self.assertEqual(post(path, f"routed v={len(path)}")[0], 204)
         self.assertEqual(post("/write?database=unknown", "routed v=1")[0], 404)
         plant = meridian.connect(f"http://{ADDRESS}", database="plant")
-        self.assertEqual(plant.query("SELECT count(*) FROM routed").to_arrow()[0][0].as_py(), 3)
-        self.assertEqual(rows("SELECT count(*) FROM routed"), [(2,)])
+        for table, count in [("routed", 2), ('"any".routed', 1)]:
+            self.assertEqual(plant.query(f"SELECT count(*) FROM {table}").to_arrow()[0][0].as_py(), count)
+        self.assertEqual(rows("SELECT a.v, b.v FROM routed a, postgres.routed b"), [(17, 18)])
 
     def test_bad_lines_are_named_and_the_others_kept(self):
         lines = [

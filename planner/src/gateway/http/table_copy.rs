@@ -1,0 +1,99 @@
+//! The commands that create an empty copy of a table in another schema, with the same owner and grants. They are no SQL,
+//! since the sender may lack the privileges, and no expression of the table may run with those of another role.
+
+use meridian_client::cluster::CatalogView;
+use meridian_planner_catalog::copied_sequences::redirect_sequences;
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::{Table, table_of_batch};
+use meridian_proto::command::{Command, CreateHypertable, CreateTable, SetCompression};
+use meridian_proto::compression::{CompressionChange, OrderBy, OrderByName};
+use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::role::{Access, AccessChange, ObjectName};
+
+/// The copy must be the first table of its batch. It has no foreign keys, triggers or jobs.
+pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<Command> {
+    let relation = |name: &str| ObjectName::Relation { namespace: schema.to_owned(), name: name.to_owned() };
+    let copy_of = |object| Some((object, copy_sequence(object, source, schema)?));
+    let sequences: Vec<_> = view.objects().map(AsRef::as_ref).filter_map(copy_of).collect();
+    let mut table = Table { namespace: schema.to_owned(), ..source.clone() };
+    redirect_sequences(&mut table, &sequences);
+    let mut commands = vec![create_table(&table)];
+    commands.extend(create_hypertable(view, &table).into_iter().chain(set_compression(&table)));
+    commands.extend(copy_access(&view.access(source.id.0), &relation(&table.name)));
+    for (old, object) in sequences {
+        commands.push(Command::CreateObject { object, replaces: false, if_not_exists: false });
+        commands.extend(copy_access(&view.access(old.oid), &relation(&old.name)));
+    }
+    commands
+}
+
+pub fn copy_access(access: &Access, object: &ObjectName) -> Vec<Command> {
+    let grants = access.grants.iter().copied().map(AccessChange::Grant);
+    let changes = [AccessChange::Own(access.owner)].into_iter().chain(grants);
+    changes.map(|change| Command::ChangeAccess { object: object.clone(), change }).collect()
+}
+
+/// `None` unless the object is a sequence of the table.
+fn copy_sequence(object: &Object, table: &Table, schema: &str) -> Option<Object> {
+    let ObjectKind::Sequence(sequence) = &object.kind else { return None };
+    let (_, column) = sequence.owner.filter(|(owner, _)| *owner == table.id)?;
+    let owner = Some((table_of_batch(0), new_id(table, column)));
+    let kind = ObjectKind::Sequence(Sequence { next: Some(sequence.start), owner, ..sequence.clone() });
+    Some(Object::new(schema.to_owned(), object.name.clone(), kind))
+}
+
+fn create_table(table: &Table) -> Command {
+    let Table { namespace, name, schema, mut constraints, mut generated, .. } = table.clone();
+    constraints.retain(|constraint| constraint.foreign().is_none());
+    for constraint in &mut constraints {
+        constraint.oid = 0;
+        constraint.columns.iter_mut().for_each(|id| *id = new_id(table, *id));
+    }
+    generated.iter_mut().for_each(|generated| generated.column = new_id(table, generated.column));
+    let columns = schema.columns;
+    Command::CreateTable(CreateTable { namespace, name, columns, if_not_exists: false, constraints, generated })
+}
+
+fn create_hypertable(view: &CatalogView, table: &Table) -> Option<Command> {
+    let hypertable = table.hypertable()?;
+    let nodes = u16::try_from(view.data_nodes().count()).unwrap_or(u16::MAX);
+    Some(Command::CreateHypertable(CreateHypertable {
+        namespace: table.namespace.clone(),
+        table: table.name.clone(),
+        time_column: name_of(table, hypertable.time_column),
+        space: hypertable.space.iter().map(|space| (name_of(table, space.column), Some(space.cells))).collect(),
+        chunk_interval_us: Some(hypertable.chunk_interval_us),
+        replication_factor: Some(table.replication_factor.min(nodes)),
+        data_nodes: Vec::new(),
+        if_not_exists: false,
+        sealed: Vec::new(),
+        indexes: Vec::new(),
+    }))
+}
+
+fn set_compression(table: &Table) -> Option<Command> {
+    let compression = table.hypertable()?.compression.as_ref()?;
+    let by_name = |&OrderBy { column, descending, nulls_first }: &OrderBy| OrderByName {
+        column: name_of(table, column),
+        descending,
+        nulls_first,
+    };
+    let change = Some(CompressionChange {
+        segment_by: Some(compression.segment_by.iter().map(|id| name_of(table, *id)).collect()),
+        order_by: Some(compression.order_by.iter().map(by_name).collect()),
+    });
+    Some(Command::SetCompression(SetCompression {
+        namespace: table.namespace.clone(),
+        table: table.name.clone(),
+        change,
+    }))
+}
+
+/// The catalog numbers the columns of a new table from 1, without the gaps that dropped columns have left.
+fn new_id(table: &Table, old: ColumnId) -> ColumnId {
+    table.schema.position_of(old).map_or(old, |position| ColumnId(position as u16 + 1))
+}
+
+fn name_of(table: &Table, id: ColumnId) -> String {
+    table.schema.column(id).map(|column| column.name.clone()).unwrap_or_default()
+}
