@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from ._batches import batches_of, decode, encode
 from ._endpoints import OUTCOME_UNKNOWN, Endpoints, Error, error_of_call, error_of_report
+from ._frames import with_index_columns
 from .v1 import database_pb2 as v1
 
 
@@ -66,8 +67,13 @@ class Client:
 
         `data` is a DataFrame, a pyarrow table, batch or reader, a dict of columns, or a list of dicts. Each batch of up
         to 65,536 rows is one transaction. A batch that fails raises `WriteError`, and the earlier ones stay.
+        A frame's named index is a column. An unnamed index of times fills the table's time column.
         """
         report = Report()
+        try:
+            data = with_index_columns(data, table, self.query)
+        except Error as error:
+            raise WriteError(error.sqlstate, error.message, error.detail, error.hint, report) from None
         for batch in batches_of(data):
             try:
                 response = self._ingest(v1.IngestRequest(table=table, rows=encode(batch), skip_bad_rows=skip_bad_rows))

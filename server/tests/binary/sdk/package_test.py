@@ -31,6 +31,25 @@ def stream(column, **options):
 
 
 class Package(unittest.TestCase):
+    def test_an_unnamed_index_keeps_its_times(self):
+        columns = "time timestamptz DEFAULT now(), device text DEFAULT 'a', v float8"
+        client.execute(f"CREATE TABLE indexed ({columns}); CREATE TABLE twice (seen timestamptz, {columns})")
+        days = pd.date_range("2024-01-01", periods=2)
+        levels = pd.MultiIndex.from_arrays([["b", "b"], days], names=["device", None])
+        numbered = pd.MultiIndex.from_arrays([days, [7, 8]], names=["time", None])
+        for index in [days, days.tz_localize("UTC").tz_convert("Asia/Tokyo"), days.to_period(), levels, numbered]:
+            client.write("indexed", pd.DataFrame({"v": [1.0, 2.0]}, index=index))
+        client.write("indexed", pd.DataFrame({"time": days, "v": [1.0, 2.0]}, index=days.shift(9)))
+        self.assertEqual(one("SELECT count(*) FROM indexed WHERE time = date '2023-12-31' + v::int"), 12)
+        self.assertEqual(one("SELECT count(*) FROM indexed WHERE device = 'b'"), 2)
+        frame = pd.DataFrame({"v": [1.0, 2.0]}, index=days)
+        with self.assertRaisesRegex(meridian.WriteError, "42702"):
+            client.write("twice", frame)
+        client.execute("SELECT create_hypertable('twice', 'time')")
+        client.write("twice", frame)
+        self.assertEqual(one("SELECT max(time)::date FROM twice"), datetime.date(2024, 1, 2))
+        self.assertEqual(list(frame.columns), ["v"])
+
     def test_a_frame_comes_back(self):
         client.execute("CREATE TABLE frames (time timestamptz NOT NULL, device text, level int, v float8)")
         client.execute("SELECT create_hypertable('frames', 'time')")
