@@ -6,7 +6,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::common::{Node, NodeSpec, run};
+use crate::buckets::write;
+use crate::common::{Node, NodeSpec, Sql, meridian, run};
 
 fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
@@ -22,11 +23,14 @@ fn unpack(archive: &Path) -> TempDir {
     folder
 }
 
-/// A node that runs on a copy of the archive's folder `data`.
+/// A node that runs on a copy of the archive's folder `data`, with its tier and its backups if it has any.
 fn open(archive: &Path) -> (TempDir, Node) {
     let folder = unpack(archive);
     let (name, data) = (String::new(), folder.path().join("data"));
-    let flags = vec!["--shards".to_owned(), "2".to_owned()];
+    let mut flags = vec!["--shards".to_owned(), "2".to_owned()];
+    for (key, store) in [("tier.url", folder.path().join("tier")), ("backup.url", folder.path().join("backups"))] {
+        flags.extend(store.exists().then(|| format!("--set={key}=file://{}", store.display())));
+    }
     let mut node = Node::new(NodeSpec { role: "all", name, folder: data, join: Vec::new(), flags });
     node.run();
     node.wait_ready();
@@ -36,8 +40,14 @@ fn open(archive: &Path) -> (TempDir, Node) {
 fn read(node: &Node, script: &Path) -> String {
     let mut psql = Command::new("psql");
     psql.args(["-Xq", "-h", "127.0.0.1", "-U", "meridian", "-p", &node.sql_port().to_string(), "-f"]).arg(script);
+    psql.env("HTTP", format!("http://{}", node.grpc_address()));
     let output = run(psql);
     output.stdout + &output.stderr
+}
+
+fn finalize(node: &Node) {
+    let output = meridian(&["cluster", "upgrade", "--finalize", "--cluster", &node.cluster_address()]);
+    assert_eq!(output.stdout, "the cluster has version 2 now\n", "{output:?}");
 }
 
 /// `read.sql` may write too, so each comparison has a copy of its own. `rewrite.sql` replaces rows by equal ones.
@@ -48,6 +58,7 @@ fn check(release: &str) {
     assert_eq!(read(&node, &release.join("read.sql")), expected);
 
     let (_folder, mut node) = open(&release.join("data.tar.zst"));
+    finalize(&node);
     assert_eq!(read(&node, &release.join("rewrite.sql")), "");
     node.restart();
     assert_eq!(read(&node, &release.join("read.sql")), expected);
@@ -63,6 +74,34 @@ fn release_1e91638_answers_as_it_did_also_after_a_write_and_a_crash() {
 #[ignore = "second suite: needs psql"]
 fn release_56241bd_answers_as_it_did_also_after_a_write_and_a_crash() {
     check("56241bd");
+}
+
+#[test]
+#[ignore = "second suite: needs psql and curl"]
+fn release_3af33f2a_answers_as_it_did_also_after_a_write_and_a_crash() {
+    check("3af33f2a");
+}
+
+#[tokio::test]
+async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
+    let (_folder, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
+    for version in [1, 2] {
+        let sql = Sql::connect_to(node.sql_port(), "grid").await;
+        sql.run("CALL restore_table('power', new_name => 'restored', backup => 'released')").await;
+        assert_eq!(sql.one("SELECT count(*), sum(watts) FROM restored").await, "3510|77400");
+        let kept = sql.rows("SELECT * FROM restored WHERE meter < 6 ORDER BY time").await;
+        assert_eq!(sql.rows("SELECT * FROM power ORDER BY time").await, kept);
+        sql.run("DROP TABLE restored; UPDATE power SET state = state WHERE meter = 2").await;
+        write(&node, "db=grid", &format!("weather,city=Oslo degrees={version} 1700000000")).await;
+        write(&node, "db=grid&rp=yearly", "weather,city=Oslo degrees=9 1700000000").await;
+        assert_eq!(sql.one("SELECT degrees, wind FROM weather").await, format!("{version}|2"));
+        assert_eq!(sql.one("SELECT degrees, wind FROM \"grid/yearly\".weather").await, "9|-");
+        if version == 1 {
+            finalize(&node);
+            node.restart();
+        }
+    }
+    node.assert_no_panic();
 }
 
 /// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.

@@ -2,7 +2,7 @@
 
 use meridian_client::cluster::{Channels, MetaClient};
 use meridian_proto::command::Command;
-use meridian_proto::release::NEXT_RELEASE_VARIABLE;
+use meridian_proto::release::{ClusterVersion, NEXT_RELEASE_VARIABLE};
 use tokio::time::Instant;
 
 use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Sql, meridian, snapshot, until};
@@ -79,12 +79,17 @@ async fn two_releases_give_the_same_answers_and_can_go_back() {
 async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_out() {
     let mut cluster = Cluster::start(2, 2);
     cluster.wait_voters(2);
+    let (current, next) = (ClusterVersion::CURRENT, ClusterVersion::NEXT);
     let meta = MetaClient::new(Channels::default(), cluster.access.iter().map(Node::cluster_address).collect());
     let rehearse = async || meta.propose(Command::Rehearsal, Instant::now() + PATIENCE).await;
-    assert!(ask(&cluster, &["upgrade", "--finalize"]).1.starts_with("cluster version 1\n"));
+    assert!(ask(&cluster, &["upgrade", "--finalize"]).1.starts_with(&format!("cluster version {current}\n")));
     restart(&mut cluster.access[0], true);
     restart(&mut cluster.data[0], true);
-    assert!(ask(&cluster, &["status"]).1.contains("version  1; 2 of 4 nodes run a release of the next version"));
+    assert!(
+        ask(&cluster, &["status"])
+            .1
+            .contains(&format!("version  {current}; 2 of 4 nodes run a release of the next version"))
+    );
     let (code, said) = ask(&cluster, &["upgrade", "--finalize"]);
     assert!(code == Some(1) && said.contains("access node an2 runs") && said.contains("data node dn2 runs"), "{said}");
     // The old member would stop at this entry.
@@ -99,7 +104,7 @@ async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_o
     command.env(NEXT_RELEASE_VARIABLE, "1");
     cluster.data[1].run_command(command);
     cluster.wait_ready();
-    assert_eq!(ask(&cluster, &["upgrade", "--finalize"]), (Some(0), "the cluster has version 2 now\n".to_owned()));
+    assert_eq!(ask(&cluster, &["upgrade", "--finalize"]), (Some(0), format!("the cluster has version {next} now\n")));
     rehearse().await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
@@ -107,11 +112,17 @@ async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_o
         let join = vec![cluster.access[0].cluster_address()];
         let spec = NodeSpec { role, name: "late".into(), folder: folder.path().join(role), join, flags: Vec::new() };
         let said = Node::new(spec).run_to_failure().stderr;
-        assert!(said.contains("the cluster has version 2") && said.contains("start a newer release"), "{said}");
+        assert!(
+            said.contains(&format!("the cluster has version {next}")) && said.contains("start a newer release"),
+            "{said}"
+        );
     }
     for node in [&mut cluster.data[0], &mut cluster.access[1]] {
         let file = node.folder().join("cluster-version");
-        until("the folder has the version", || std::fs::read_to_string(&file).is_ok_and(|text| text == "2\n")).await;
+        until("the folder has the version", || {
+            std::fs::read_to_string(&file).is_ok_and(|text| text == format!("{next}\n"))
+        })
+        .await;
         assert_eq!(node.stop(), Some(0));
         let before = snapshot(node.folder());
         assert!(node.run_to_failure().stderr.contains("could not open data folder"));
