@@ -196,6 +196,9 @@ impl Command {
             Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
                 commands.iter().map(Self::version).max().unwrap_or_default()
             }
+            Self::CreateObject { object, .. } | Self::AlterObject(object) if object.view_options().is_some() => {
+                ClusterVersion::SECOND
+            }
             _ => ClusterVersion::NONE,
         }
     }

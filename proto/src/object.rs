@@ -118,6 +118,18 @@ pub struct View {
     /// Storage of a continuous aggregate; `None` for a plain view.
     pub continuous: Option<Box<Continuous>>,
     pub materialized: Option<Materialized>,
+    pub options: ViewOptions,
+}
+
+/// The WITH options of a plain view.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ViewOptions {
+    /// `security_invoker`: the reader needs the privileges on the view's relations, not the owner.
+    pub is_invoker: bool,
+    /// `security_barrier`: no expression of a reader may leak a row that the view filters out.
+    pub is_barrier: bool,
+    /// All options as `name=value`, in the order and spelling of `pg_class.reloptions`.
+    pub reloptions: Vec<String>,
 }
 
 /// Marks a view as the query of a materialized view. Clients see only the table with the rows, which owns the view.
@@ -147,6 +159,15 @@ impl Object {
     #[must_use]
     pub fn new(namespace: String, name: String, kind: ObjectKind) -> Self {
         Self { oid: 0, database: DatabaseId::default(), namespace, name, kind }
+    }
+
+    /// The options of a view; `None` if it has none, and for other objects.
+    #[must_use]
+    pub fn view_options(&self) -> Option<&ViewOptions> {
+        match &self.kind {
+            ObjectKind::View(view) if !view.options.reloptions.is_empty() => Some(&view.options),
+            _ => None,
+        }
     }
 
     #[must_use]

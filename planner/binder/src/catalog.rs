@@ -40,6 +40,8 @@ pub struct View<'a> {
     pub query: String,
     /// The columns as they were at CREATE. One of type `unknown` has the type that the query gives it.
     pub columns: Vec<Field>,
-    /// The catalog as the view's owner sees it.
+    /// Whether the view has `security_barrier`.
+    pub is_barrier: bool,
+    /// The catalog of the view's query.
     pub catalog: Box<dyn Catalog + 'a>,
 }

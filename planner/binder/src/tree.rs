@@ -80,6 +80,7 @@ pub enum Source {
         name: Name,
         names: Vec<String>,
         query: Arc<Query>,
+        is_barrier: bool,
     },
     Query(Arc<Query>),
     Cte {

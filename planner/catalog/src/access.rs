@@ -1,6 +1,8 @@
 //! What a role may do, by one view of the catalog. Every statement is checked here, before it reads or changes
 //! anything.
 
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use meridian_planner_base::error::SqlError;
@@ -10,18 +12,18 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
-use meridian_proto::role::{BOOTSTRAP, ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
+use meridian_proto::role::{ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
 use crate::actor::{Actor, denied};
-use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::statement_catalog::{Overlay, PUBLIC, StatementCatalog};
 
 impl StatementCatalog {
     /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
     /// tables.
     pub fn unchecked(&self) -> Self {
         static SUPERUSER: LazyLock<Arc<Actor>> = LazyLock::new(|| Arc::new(Actor::superuser()));
-        Self { actor: Arc::clone(&SUPERUSER), ..self.clone() }
+        Self { actor: Arc::clone(&SUPERUSER), view_owner: None, ..self.clone() }
     }
 
     fn is_own_creation(&self, table: &Table) -> bool {
@@ -30,12 +32,19 @@ impl StatementCatalog {
 
     /// Checks for privileges on a table.
     pub fn check_table(&self, table: &Table, wanted: Privileges) -> Result<(), SqlError> {
-        if self.actor.is_superuser || self.is_own_creation(table) {
+        if self.actor.is_superuser {
             return Ok(());
         }
-        self.check_schema(&table.namespace, Privileges::USAGE)?;
+        if !self.is_own_creation(table) {
+            self.check_lookup(&table.namespace)?;
+        }
         let (held, _) = self.actor.privileges(&self.view.access(table.id.0), ObjectClass::Relation);
         if held.has(wanted) { Ok(()) } else { Err(denied("table", &table.name)) }
+    }
+
+    /// Checks for USAGE on the schema of a name. The names in a view were checked when it was created.
+    pub fn check_lookup(&self, namespace: &str) -> Result<(), SqlError> {
+        if self.is_in_view { Ok(()) } else { self.check_schema(namespace, Privileges::USAGE) }
     }
 
     pub fn check_schema(&self, namespace: &str, wanted: Privileges) -> Result<(), SqlError> {
@@ -111,10 +120,9 @@ impl StatementCatalog {
             return self.check_table(&found, Privileges::SELECT);
         }
         let Some(object) = self.object(&name) else { return Ok(()) };
-        self.check_schema(&object.namespace, Privileges::USAGE)?;
-        let is_own = self.is_new_object(object.oid);
+        self.check_lookup(&object.namespace)?;
         let (held, _) = self.actor.privileges(&self.view.access(object.oid), ObjectClass::Relation);
-        if is_own || held.has(Privileges::SELECT) { Ok(()) } else { Err(denied("view", &object.name)) }
+        if held.has(Privileges::SELECT) { Ok(()) } else { Err(denied("view", &object.name)) }
     }
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
@@ -133,13 +141,39 @@ impl StatementCatalog {
         if (held.0 & wanted.0) != 0 { Ok(()) } else { Err(denied("sequence", &object.name)) }
     }
 
-    /// The catalog as the owner of a view sees it: a view reads its tables with its owner's privileges.
-    pub fn of_view(&self, schema: Option<&str>, name: &str) -> Self {
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        let owner = self.object(&name).map_or(BOOTSTRAP, |view| self.view.access(view.oid).owner);
+    /// The catalog of a view's query. Its functions and system views still answer for the statement's role.
+    pub fn within_view(&self, view: &Object) -> Self {
+        let is_invoker = view.view_options().is_some_and(|options| options.is_invoker);
+        let view_owner = (!is_invoker).then(|| self.owner_of(view));
+        // A view's text names the schema of every relation outside of `public`.
+        Self { search_path: vec![PUBLIC.to_owned()], is_in_view: true, view_owner, ..self.clone() }
+    }
+
+    /// The catalog whose actor needs the privileges on the relations that a query names.
+    pub fn for_relation_checks(&self) -> Cow<'_, Self> {
+        match &self.view_owner {
+            Some(owner) => Cow::Owned(Self { actor: Arc::clone(owner), view_owner: None, ..self.clone() }),
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    /// Checks a relation that a query names. EXPLAIN must know if only the owner of a view passes.
+    pub(crate) fn check_relation(&self, check: impl Fn(&Self) -> Result<(), SqlError>) -> Result<(), SqlError> {
+        check(&self.for_relation_checks())?;
+        // Temporary tables of the reader must not shadow the relation.
+        let outside = || {
+            let overlay = Arc::new(Overlay { temporary: None, ..Overlay::clone(&self.overlay) });
+            Self { is_in_view: false, overlay, ..self.clone() }
+        };
+        if self.view_owner.is_some() && !self.actor.is_superuser && check(&outside()).is_err() {
+            self.privileged_reads.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn owner_of(&self, object: &Object) -> Arc<Actor> {
+        let owner = self.view.access(object.oid).owner;
         let role = self.view.roles().find(|role| role.id == owner);
-        let actor = role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role));
-        let is_pending = self.object(&name).is_some_and(|view| self.is_new_object(view.oid));
-        if is_pending { self.clone() } else { Self { actor: Arc::new(actor), ..self.clone() } }
+        Arc::new(role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role)))
     }
 }

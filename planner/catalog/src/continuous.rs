@@ -92,8 +92,7 @@ impl Aggregate {
 
     /// The catalog in which the defining query is planned.
     pub fn owners_catalog(&self, catalog: &StatementCatalog) -> StatementCatalog {
-        let of_owner = catalog.of_view(Some(&self.object.namespace), &self.object.name);
-        StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner }
+        catalog.within_view(&self.object).for_relation_checks().into_owned()
     }
 
     /// The buckets that each query computes anew.

@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
 use crate::relation::Relation;
 use crate::routines::function::{described, kernel_of};
-use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::statement_catalog::StatementCatalog;
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
@@ -32,11 +32,11 @@ impl Relations for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         let written = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(Relation::Chunk(table, _)) = self.named_chunk(&written) {
-            self.check_table(&table, Privileges::SELECT)?;
+            self.check_relation(|catalog| catalog.check_table(&table, Privileges::SELECT))?;
             return self.check_past_table(&table);
         }
         check_provided(schema, name)?;
-        self.check_read(schema, name)?;
+        self.check_relation(|catalog| catalog.check_read(schema, name))?;
         if self.overlay.past.is_some() {
             self.resolve(&written).map_or(Ok(()), |table| self.check_past_table(&table))?;
             self.object(&written).map_or(Ok(()), |object| self.check_past_object(&object))?;
@@ -44,9 +44,9 @@ impl Relations for StatementCatalog {
         Ok(())
     }
 
-    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
-        // A view's text names the schema of every relation outside of `public`.
-        Some(Box::new(Self { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..self.of_view(schema, name) }))
+    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
+        let view = self.object(&Name { schema: schema.map(str::to_owned), name: name.to_owned() })?;
+        Some(Box::new(self.within_view(&view)))
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {

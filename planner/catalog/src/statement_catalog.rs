@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::catalog::TableProvider;
@@ -249,6 +250,10 @@ pub struct StatementCatalog {
     pub search_path: Vec<String>,
     /// Whether names are those of a view's text, which temporary tables must not shadow.
     pub is_in_view: bool,
+    /// The role whose privileges on relations count within a view; `None` outside, and with `security_invoker`.
+    pub view_owner: Option<Arc<Actor>>,
+    /// The session's count of relations that `view_owner` may read and `actor` may not.
+    pub privileged_reads: Arc<AtomicU64>,
     /// Whether plans may use specialized leaves instead of the plain scan.
     pub leaves: bool,
     /// Takes the statistics of tables.

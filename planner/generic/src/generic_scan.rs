@@ -66,7 +66,7 @@ impl Relations for GenericCatalog<'_> {
         self.catalog.check_read(schema, name)
     }
 
-    fn of_owner(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
+    fn of_view(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
         None
     }
 

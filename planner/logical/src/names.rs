@@ -20,7 +20,7 @@ use crate::relations::{Facts, Relations};
 
 pub(crate) struct Names<'a> {
     statement: Statement<'a>,
-    /// The relations of a view's owner, which take the place of the statement's.
+    /// The relations of a view's query, which take the place of the statement's.
     owner: Option<Box<dyn Relations>>,
     enums: OnceCell<Enums>,
 }
@@ -51,9 +51,10 @@ impl<'a> Names<'a> {
         if let Some(view) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
             let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
-            let catalog = Box::new(Self { owner: relations.of_owner(schema, &name.name), ..Self::new(self.statement) });
+            let catalog = Box::new(Self { owner: relations.of_view(schema, &name.name), ..Self::new(self.statement) });
             let name = qualified(&relations.facts(name));
-            return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), catalog }));
+            let is_barrier = view.options.is_barrier;
+            return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), is_barrier, catalog }));
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
         let column = |field: &FieldRef| {

@@ -1,4 +1,4 @@
-//! Turns our logical operators, gap filling and the as-of join, into physical ones, which gateways and shards both run.
+//! Turns our logical operators into physical ones: gap filling, the as-of join and the security barrier.
 
 use std::sync::{Arc, LazyLock};
 
@@ -13,13 +13,15 @@ use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
 use futures::future::{BoxFuture, ready};
+use meridian_fragment::BarrierExec;
 use meridian_fragment::gap_fill::{GapFillExec, Settings};
 use meridian_planner_base::at_once::Planned;
 
 use crate::gap_filling::node::GapFill;
+use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::AsOfJoin;
 
-/// DataFusion's planner, with the operator that fills gaps and the as-of join.
+/// DataFusion's planner, with our operators.
 #[derive(Debug)]
 pub struct Planner;
 
@@ -47,6 +49,7 @@ impl ExtensionPlanner for Planner {
     ) -> BoxFuture<'f, Result<Option<Arc<dyn ExecutionPlan>>>> {
         Box::pin(ready(match node.as_any().downcast_ref::<AsOfJoin>() {
             Some(join) => join.physical(inputs).map(Some),
+            None if node.as_any().is::<SecurityBarrier>() => BarrierExec::over(inputs).map(Some),
             None => Self::plan_gaps(node, inputs),
         }))
     }

@@ -21,8 +21,8 @@ pub trait Relations: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
 
-    /// The relations as the owner of a view may read them.
-    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
+    /// The relations as the query of a view may read them.
+    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
 

@@ -3,6 +3,9 @@
 pub(crate) mod long_lists;
 pub(crate) mod awaited_sorts;
 pub(crate) mod effects;
+mod bare_columns;
+pub(crate) mod guards;
+pub(crate) mod barrier;
 pub(crate) mod sorted_inputs;
 pub(crate) mod decorrelate;
 pub(crate) mod dependencies;
@@ -10,8 +13,6 @@ mod group_conditions;
 pub(crate) mod multisets;
 pub(crate) mod null_keys;
 mod late_projections;
-mod bare_columns;
 pub(crate) mod optimizer;
-pub(crate) mod guards;
 pub(crate) mod lateral_sets;
 pub(crate) mod subqueries;

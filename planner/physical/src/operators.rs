@@ -39,6 +39,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
     match plan.name() {
         "AggregateExec" => Facts { texts: Texts::Long, ..PLAIN.pushed("aggregate") },
         "AsOfJoin" => HEAVY.titled("As-Of Join").pushed("as-of join"),
+        "BarrierExec" => PLAIN.titled("Security Barrier").silent(),
         "BroadcastHashJoin" => PLAIN.titled("Broadcast Hash Join").pushed("join"),
         "BroadcastJoin" => PLAIN.titled("Broadcast Join").pushed("join"),
         "BucketAggregate" => PLAIN.titled("Bucket Aggregate").pushed("buckets"),

@@ -13,6 +13,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::join::Expression;
+use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::Table;
@@ -34,6 +35,8 @@ pub struct RemoteScanExec {
     properties: Arc<PlanProperties>,
     /// Whether specialized leaves may replace the plain scan.
     leaves: bool,
+    /// Whether a join of the fragment belongs to a view with `security_barrier`. No aggregate may move below it.
+    has_barrier_join: bool,
     /// Counters for each partition.
     traffic: Vec<Arc<Traffic>>,
     selection: Option<Arc<Selection>>,
@@ -78,6 +81,7 @@ impl RemoteScanExec {
             source,
             properties: Arc::new(properties),
             leaves: false,
+            has_barrier_join: false,
             traffic,
             selection: None,
         })
@@ -87,7 +91,12 @@ impl RemoteScanExec {
     pub fn with_fragment(&self, fragment: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let scan =
             Self::try_new(Arc::clone(&self.table), Arc::clone(&self.targets), fragment, Arc::clone(&self.source))?;
-        Ok(Self { selection: self.selection.clone(), joined: self.joined.clone(), ..scan.with_leaves(self.leaves) })
+        Ok(Self {
+            selection: self.selection.clone(),
+            joined: self.joined.clone(),
+            has_barrier_join: self.has_barrier_join,
+            ..scan.with_leaves(self.leaves)
+        })
     }
 
     pub(crate) fn with_selection(self, selection: Selection) -> Self {
@@ -148,6 +157,16 @@ impl RemoteScanExec {
     /// The table that a leaf of the fragment reads.
     pub(crate) fn table_of(&self, leaf: &ChunkScanExec) -> Option<&Arc<Table>> {
         self.tables().map(|(table, _)| table).find(|table| table.id == leaf.table())
+    }
+
+    /// The scan in place of a security barrier directly above it.
+    pub(crate) fn behind_barrier(&self) -> Result<Self> {
+        let has_barrier_join = self.fragment().exists(|operator| Ok(operator.is::<BroadcastHashJoinExec>()))?;
+        Ok(Self { has_barrier_join, ..self.with_fragment(Arc::clone(self.fragment()))? })
+    }
+
+    pub(crate) fn has_barrier_join(&self) -> bool {
+        self.has_barrier_join
     }
 
     pub(crate) fn with_leaves(self, leaves: bool) -> Self {

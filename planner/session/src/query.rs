@@ -113,6 +113,8 @@ impl Session {
             database: self.database.clone(),
             search_path,
             is_in_view: false,
+            view_owner: None,
+            privileged_reads: Arc::clone(&self.privileged_reads),
             leaves: self.settings().is_on("meridian.enable_leaves"),
             settings: Arc::clone(&self.settings),
             activity: Arc::clone(&self.gateway.activity),

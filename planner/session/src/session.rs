@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -88,6 +89,8 @@ pub struct Session {
     pub(crate) is_abandoned: bool,
     pub(crate) cursors: Cursors,
     pub(crate) watched: Watched,
+    /// Number of relations so far that the session could read only with the privileges of a view's owner.
+    pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
     pub(crate) ticket: u64,
     pub(crate) code: Code,
@@ -144,6 +147,7 @@ impl Session {
             results: Vec::new(),
             cursors: Cursors::default(),
             watched: Watched::default(),
+            privileged_reads: Arc::default(),
             ticket: 0,
             actor: Mutex::default(),
         }

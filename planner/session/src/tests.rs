@@ -209,6 +209,8 @@ impl Bench {
             database: "meridian".to_owned(),
             search_path: vec!["public".to_owned()],
             is_in_view: false,
+            view_owner: None,
+            privileged_reads: Arc::default(),
             leaves: true,
             settings: Arc::clone(&environment.settings),
             activity: Arc::default(),

@@ -35,6 +35,7 @@ use crate::statements::hypertable::find_call;
 use crate::statements::lock_table::lock;
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
+use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::offset_of;
 use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
@@ -121,7 +122,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         "comment" => comment_on(cursor),
         "truncate" => update_delete::truncate(cursor),
-        "create" => create(cursor),
+        "create" => create_view(cursor)?.map_or_else(|| create(cursor), Ok),
         "copy" => {
             cursor.skip(1);
             parse_copy(cursor)
@@ -134,7 +135,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "grant" | "revoke" => roles::grant(cursor),
         "reassign" => roles::reassign_owned(cursor),
         "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
-        "alter" if cursor.is_word_at(1, "table") => alter_table(cursor),
+        "alter" if cursor.is_word_at(1, "table") => alter_as_table(cursor)?.map_or_else(|| alter_table(cursor), Ok),
         "alter"
             if let Some(kind) = dropped(cursor)
                 .filter(|kind| matches!(kind, Dropped::Type | Dropped::Domain) || !changes_owner(cursor)) =>
@@ -291,14 +292,8 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     };
     match parse_sql(text, cursor.rest())? {
         ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
-        ast::Statement::CreateView(view) if view.materialized => Err(syntax_error(text, cursor.rest().get(1))),
-
-        ast::Statement::CreateView(view) => {
-            let columns = view.columns.iter().map(|column| identifier(&column.name)).collect();
-            let kind = NewObject::View { query: view.query.to_string(), columns };
-            let name = create_table::placed(object_name(&view.name)?, view.temporary)?;
-            new(name, kind, view.or_replace, view.if_not_exists)
-        }
+        // The forms of other dialects; `create_view` has taken PostgreSQL's.
+        ast::Statement::CreateView(_) => Err(syntax_error(text, cursor.rest().get(1))),
         ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
             let (name, owner) = match schema_name {
                 ast::SchemaName::Simple(name) => (name, None),

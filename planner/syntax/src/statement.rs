@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::Generated;
-use meridian_proto::object::Sequence;
+use meridian_proto::object::{Sequence, ViewOptions};
 use meridian_proto::schema::Column;
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, SqlType};
@@ -371,12 +371,21 @@ pub enum ObjectChange {
     Attributes(Vec<TableAction>),
     /// SET SCHEMA
     Move(String),
+    ViewOptions(Vec<OptionChange>),
     AddLabel {
         label: String,
         if_not_exists: bool,
         /// The neighbour, and whether the new label comes after it.
         beside: Option<(String, bool)>,
     },
+}
+
+/// One option of a view in SET or RESET.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OptionChange {
+    pub name: String,
+    /// The checked value; `None` for RESET.
+    pub value: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -404,6 +413,7 @@ pub enum NewObject {
     View {
         query: String,
         columns: Vec<String>,
+        options: ViewOptions,
     },
     Sequence {
         sequence: Sequence,

@@ -21,6 +21,7 @@ pub(crate) mod create_table;
 pub(crate) mod cursors;
 pub mod domains;
 pub(crate) mod composites;
+pub mod views;
 pub(crate) mod definitions;
 pub mod continuous;
 pub mod insert_values;

@@ -774,6 +774,11 @@ mod tests {
                 types: vec![SqlType::Int4],
                 continuous: None,
                 materialized: Some(crate::object::Materialized { table: TableId(16_390), is_populated: true }),
+                options: crate::object::ViewOptions {
+                    is_invoker: false,
+                    is_barrier: true,
+                    reloptions: vec!["security_barrier=on".into()],
+                },
             })),
             object(ObjectKind::Sequence(Sequence { next: None, ..Sequence::default() })),
             object(ObjectKind::Sequence(Sequence {

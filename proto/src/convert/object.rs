@@ -2,7 +2,7 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::ids::{ColumnId, DatabaseId, TableId};
-use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View};
+use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View, ViewOptions};
 use crate::object::{Domain, Materialized};
 use crate::types::SqlType;
 use crate::wire;
@@ -75,7 +75,17 @@ impl From<View> for wire::View {
         let continuous = view.continuous.map(|of| (*of).into());
         let materialized =
             view.materialized.map(|of| wire::Materialized { table: of.table.0, is_populated: of.is_populated });
-        Self { query: view.query, columns: view.columns, types, continuous, materialized }
+        let ViewOptions { is_invoker, is_barrier, reloptions } = view.options;
+        Self {
+            query: view.query,
+            columns: view.columns,
+            types,
+            continuous,
+            materialized,
+            is_invoker,
+            is_barrier,
+            reloptions,
+        }
     }
 }
 
@@ -94,7 +104,9 @@ impl TryFrom<wire::View> for View {
         let continuous = wire.continuous.map(TryInto::try_into).transpose()?.map(Box::new);
         let materialized =
             wire.materialized.map(|of| Materialized { table: TableId(of.table), is_populated: of.is_populated });
-        Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized })
+        let options =
+            ViewOptions { is_invoker: wire.is_invoker, is_barrier: wire.is_barrier, reloptions: wire.reloptions };
+        Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized, options })
     }
 }
 

@@ -132,7 +132,7 @@ impl Binder<'_> {
         let level = self.level();
         level.query.volatility = level.query.volatility.max(query.volatility);
         let names = columns.iter().map(|column| column.name.clone()).collect();
-        Ok((columns, Source::View { name: view.name, names, query }))
+        Ok((columns, Source::View { name: view.name, names, query, is_barrier: view.is_barrier }))
     }
 
     fn query_of_view(&mut self, view: &View<'_>) -> Result<Arc<Query>> {

@@ -223,7 +223,7 @@ struct UserFunction {
 impl UserFunction {
     fn run(&self, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
         let (candidate, count) = (&self.candidate, args.number_rows);
-        self.catalog.check_execute(&candidate.callee, &self.environment.user)?;
+        self.catalog.check_call(&candidate.callee, &self.environment.user)?;
         if count == 0 {
             return Ok(new_empty_array(args.return_type()));
         }

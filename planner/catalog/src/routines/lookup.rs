@@ -179,13 +179,21 @@ impl StatementCatalog {
         }
     }
 
-    /// Checks that a role may call a routine. Within a view, that is the reader and not the view's owner.
+    /// Checks that a role may look up a routine and call it.
     pub fn check_execute(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
+        if callee.oid != 0 && !self.is_new_object(callee.oid) {
+            self.check_schema(callee.routine.name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
+        }
+        self.check_call(callee, role)
+    }
+
+    /// Checks a call in a query. Within a view, the reader needs EXECUTE, but no USAGE on the routine's schema.
+    pub(crate) fn check_call(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
         if callee.oid == 0 || self.is_new_object(callee.oid) {
             return Ok(());
         }
         let Routine { name, .. } = &callee.routine;
-        self.check_schema(name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
+        self.check_lookup(name.schema.as_deref().unwrap_or(PUBLIC))?;
         self.check_past_routine(callee.oid)?;
         let actor = Actor::find(&self.view, role).unwrap_or_else(|| Actor::nobody(role));
         let (held, _) = actor.privileges(&self.view.access(callee.oid), ObjectClass::Routine);

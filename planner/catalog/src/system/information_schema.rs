@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use meridian_planner_binder::types::DomainType;
+use meridian_planner_syntax::statements::views::check_option;
 use meridian_proto::FIRST_OID;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::constraint::GeneratedKind;
@@ -160,7 +161,11 @@ fn table(database: &str, relation: &RelationRow) -> Named {
 
 fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
     let mut row = named(&catalog.database, relation);
-    row.extend([("check_option", "NONE".into()), ("view_definition", view_query(catalog, relation.oid).into())]);
+    let check_option = check_option(relation.options.as_deref().unwrap_or_default());
+    row.extend([
+        ("check_option", check_option.as_str().into()),
+        ("view_definition", view_query(catalog, relation.oid).into()),
+    ]);
     let never = [
         "is_updatable",
         "is_insertable_into",

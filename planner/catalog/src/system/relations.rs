@@ -77,7 +77,7 @@ pub(super) struct RelationRow {
     pub checks: usize,
     /// OID of the access method, if the relation is an index.
     pub index_method: u32,
-    /// The WITH options of a hypertable.
+    /// The WITH options of a hypertable or a view.
     pub options: Option<Vec<String>>,
     /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
     /// foreign keys only where there are triggers.
@@ -216,7 +216,8 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         let schema = (schema_of(&object.namespace), object.namespace.as_str());
         let aggregate = catalog.aggregate_of(object).filter(|_| shows_options);
         let row = RelationRow::of_object(object, schema)?.owned(catalog);
-        Some(RelationRow { options: aggregate.map(|of| of.options()), ..row })
+        let of_view = object.view_options().map(|options| options.reloptions.clone());
+        Some(RelationRow { options: aggregate.map(|aggregate| aggregate.options()).or(of_view), ..row })
     }));
     let views = (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_INFORMATION, view));
     for (oid, namespace, view) in views.chain(CLUSTER_VIEWS.map(|view| (view.oid, view.schema, view.name))) {

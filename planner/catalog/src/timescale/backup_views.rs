@@ -74,5 +74,5 @@ pub(super) fn progress_rows(catalog: &StatementCatalog) -> Result<Vec<Row>, SqlE
 }
 
 fn check_superuser(catalog: &StatementCatalog, view: &str) -> Result<(), SqlError> {
-    if catalog.actor.is_superuser { Ok(()) } else { Err(denied("view", view)) }
+    catalog.check_relation(|catalog| if catalog.actor.is_superuser { Ok(()) } else { Err(denied("view", view)) })
 }

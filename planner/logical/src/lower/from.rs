@@ -20,6 +20,7 @@ use super::subqueries::subquery;
 use super::value::joined;
 use super::{Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::expansion::check_relations;
+use crate::rules::barrier::SecurityBarrier;
 
 impl Lowering<'_> {
     /// `conditions` hold for all rows that the query keeps. Functions with effects run only for rows that pass them.
@@ -119,7 +120,10 @@ impl Lowering<'_> {
         let columns = &relation.columns;
         match source {
             Source::Query(query) => self.derived(query, columns),
-            Source::View { name, query, .. } => self.view(name, query, columns),
+            Source::View { name, query, is_barrier, .. } => {
+                let rows = self.view(name, query, columns)?;
+                Ok(if *is_barrier { Rows { plan: SecurityBarrier::above(rows.plan), ..rows } } else { rows })
+            }
             Source::Cte { up, index } => self.read_cte(*up, *index),
             Source::WorkTable { up, index } => self.read_work_table(*up, *index),
             Source::Set(set) => self.set_operation(set, columns),
@@ -151,7 +155,7 @@ impl Lowering<'_> {
     }
 
     fn view(&mut self, name: &Name, query: &Query, columns: &[Field]) -> Result<Rows> {
-        let owner = self.catalog().of_owner(name.schema.as_deref(), &name.name);
+        let owner = self.catalog().of_view(name.schema.as_deref(), &name.name);
         let outer = self.owners.len();
         self.owners.extend(owner);
         let rows = self.derived(query, columns);

@@ -6,7 +6,7 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{Column, Result};
+use datafusion::common::{Column, DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, binary_expr, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
@@ -58,6 +58,18 @@ impl OptimizerRule for BareColumns {
             plan => Ok(Transformed::no(plan)),
         }
     }
+}
+
+/// Whether an expression only rounds or shifts a time column, so that its comparisons can become those of the column.
+pub(super) fn is_step_of_time(expr: &Expr, schema: &DFSchema) -> bool {
+    let type_of = |column: &Column| Expr::Column(column.clone()).get_type(schema).ok();
+    Conditions { type_of: &type_of, only_prunes: true }.steps_of(expr).is_some()
+}
+
+/// A condition on bare columns that follows from this one, and may let more rows pass.
+pub(super) fn implied_range(condition: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let type_of = |column: &Column| Expr::Column(column.clone()).get_type(schema).ok();
+    Conditions { type_of: &type_of, only_prunes: true }.bare(condition)
 }
 
 struct Conditions<'a> {

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
+use super::barrier::filter_below_barrier;
 use super::decorrelate::filter_outer_rows;
 use crate::expansion::grows_below;
 
@@ -29,6 +30,9 @@ impl OptimizerRule for FilterPushDown {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if let Some(filtered) = filter_below_barrier(&plan) {
+            return Ok(filtered);
+        }
         if let Some(filtered) = filter_outer_rows(&plan)? {
             return Ok(filtered);
         }

@@ -199,7 +199,7 @@ fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
     expr.exists(|expr| Ok(fails_itself(expr, schema))).unwrap_or(true)
 }
 
-fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
+pub(super) fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => operator_fails(binary),
         Expr::Negative(_) => true,

@@ -6,6 +6,8 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use meridian_fragment::TreeWalk;
 
+use super::barrier::SecurityBarrier;
+
 /// A limit that no input reaches.
 const ALL_ROWS: usize = i64::MAX as usize;
 
@@ -40,6 +42,7 @@ fn limit_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) => {
             plan.map_children(limit_sort)
         }
+        _ if SecurityBarrier::of(&plan).is_some() => plan.map_children(limit_sort),
         _ => Ok(Transformed::no(plan)),
     }
 }

@@ -25,7 +25,7 @@ use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use meridian_fragment::join::substituted;
 use meridian_fragment::join::{Expression, Join, Plan, column, position_of};
-use meridian_fragment::{ChunkScanExec, FirstRowsExec, KeyFilter};
+use meridian_fragment::{BarrierExec, ChunkScanExec, FirstRowsExec, KeyFilter};
 
 use super::over;
 use crate::operators::facts_of;
@@ -180,6 +180,8 @@ fn sources_of(plan: &Plan, position: usize) -> Vec<Option<usize>> {
             || plan.downcast_ref::<WindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
             || plan.downcast_ref::<BoundedWindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
             || plan.is::<UnionExec>()
+// Comparisons with constants are leakproof.
+|| plan.is::<BarrierExec>()
             || facts_of(plan.as_ref()).is_exchange
             || matches!(plan.name(), "SortExec" | "SortPreservingMergeExec" | "InterleaveExec");
         keeps_column.then_some(position)

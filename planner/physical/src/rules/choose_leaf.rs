@@ -22,7 +22,7 @@ pub(super) fn choose_leaf(
     mode: ChildrenPropertiesMode,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let aggregate = plan.downcast_ref::<AggregateExec>();
-    if !scan.leaves() || (aggregate.is_none() && !plan.is::<FirstRowsExec>()) {
+    if !scan.leaves() || scan.has_barrier_join() || (aggregate.is_none() && !plan.is::<FirstRowsExec>()) {
         return Ok(None);
     }
     let order = order_of(scan.table());

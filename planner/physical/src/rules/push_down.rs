@@ -11,7 +11,7 @@ use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{TreeWalk, check_allowed, is_pushable};
+use meridian_fragment::{BarrierExec, TreeWalk, check_allowed, is_pushable};
 
 use super::choose_leaf::choose_leaf;
 use super::merge_sorted::sorted_parts;
@@ -33,6 +33,10 @@ fn pushed(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionP
     let [child] = plan.children()[..] else { return plan.map_children(pushed) };
     let input = pushed(Arc::clone(child))?;
     if let Some(scan) = input.data.downcast_ref::<RemoteScanExec>() {
+        // A shard runs a fragment's operators in order. Its leaf may try a filter earlier, but drops that try's errors.
+        if plan.is::<BarrierExec>() {
+            return Ok(Transformed::yes(Arc::new(scan.behind_barrier()?)));
+        }
         let has_same_input = scan.targets().targets.len() == 1
             && (!input.transformed || Arc::ptr_eq(child.properties(), scan.fragment().properties()));
         let is_kept = has_same_input && (plan.is::<FilterExec>() || plan.is::<ProjectionExec>());

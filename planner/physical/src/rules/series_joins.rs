@@ -85,6 +85,8 @@ fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
         "FilterExec" | "ProjectionExec" => Some(Side { rows: over(&for_shards(plan)?, side.rows)?, ..side }),
         "RepartitionExec" | "CoalescePartitionsExec" | "CooperativeExec" => Some(side),
         "SortExec" | "SortPreservingMergeExec" => Some(side),
+        // The operators of a side keep their order.
+        "BarrierExec" => Some(side),
         _ => None,
     })
 }

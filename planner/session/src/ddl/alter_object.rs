@@ -9,9 +9,10 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{AlterObject, Dropped, ObjectChange};
 use meridian_planner_syntax::statements::roles::RoleSpec;
+use meridian_planner_syntax::statements::views::changed_options;
 use meridian_proto::ColumnId;
 use meridian_proto::command::Command;
-use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence};
+use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence, View};
 use meridian_proto::role::{AccessChange, ObjectName};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,7 @@ use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::{next_value_of, relation_name};
 use super::dependents::takes_values_of;
-use super::objects::{no_object, owned_object, owning_column};
+use super::objects::{no_object, owned_object, owning_column, storable_options};
 use super::{column_mut, done};
 use crate::session::Session;
 
@@ -75,6 +76,14 @@ impl Session {
             }
             (ObjectChange::Own(owner), _) => {
                 self.give_to(owner, relation_name(&object.namespace, &object.name), catalog)
+            }
+            (ObjectChange::ViewOptions(_), _) if object.continuous().is_some() => {
+                Err(SqlError::unsupported("a continuous aggregate cannot have the options of a view")
+                    .with_hint("Create a view of the aggregate."))
+            }
+            (ObjectChange::ViewOptions(changes), ObjectKind::View(view)) if view.materialized.is_none() => {
+                let options = storable_options(changed_options(&view.options, changes), catalog)?;
+                self.keep_altered(Object { kind: ObjectKind::View(View { options, ..view.clone() }), ..object.clone() })
             }
             (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
                 let mut sequence = change.alter(was)?;

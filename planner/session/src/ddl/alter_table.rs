@@ -11,7 +11,7 @@ use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind}
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
@@ -73,6 +73,7 @@ impl Session {
         catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
         let change = match change.actions.as_slice() {
             [TableAction::RenameTable { to }] => ObjectChange::Rename(to.clone()),
+            [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
             _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),
         };
@@ -96,6 +97,12 @@ impl Session {
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
             TableAction::TuneColumn { column } => named_column(&table, column).map(drop),
+            TableAction::ViewOptions(changes) => match changes.iter().find(|change| change.value.is_some()) {
+                Some(set) => {
+                    Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{}\"", set.name)))
+                }
+                None => Ok(()),
+            },
             TableAction::SetType(_) => Err(SqlError::new(INTERNAL_ERROR, "types are changed together")),
             TableAction::AddIdentity { column, is_always, sequence } => {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await

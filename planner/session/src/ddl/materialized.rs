@@ -13,7 +13,7 @@ use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, Insert, In
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::object::{Materialized, Object, ObjectKind, View};
+use meridian_proto::object::{Materialized, Object, ObjectKind, View, ViewOptions};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
@@ -39,7 +39,8 @@ impl Session {
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
             return self.skip_if(create.if_not_exists, taken).map(|()| done(CREATE));
         }
-        let kind = NewObject::View { query: with_column_names(create), columns: Vec::new() };
+        let kind =
+            NewObject::View { query: with_column_names(create), columns: Vec::new(), options: ViewOptions::default() };
         let view = CreateObject { name: create.table.clone(), kind, replaces: false, if_not_exists: false };
         let mut query = self.new_object(&view, &catalog).await?;
         if workspace_of(&query.namespace).is_some() {

@@ -14,7 +14,8 @@ use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::object::{Object, ObjectKind, Sequence, View};
+use meridian_proto::object::{Object, ObjectKind, Sequence, View, ViewOptions};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{AccessChange, ObjectClass, ObjectName, Privileges};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
@@ -83,7 +84,7 @@ impl Session {
                 catalog.check_database(Privileges::CREATE)?;
                 return Ok(Object::new(name.name.clone(), name.name, ObjectKind::Schema));
             }
-            NewObject::View { query, columns } => {
+            NewObject::View { query, columns, options } => {
                 let mut query = map_relations(query, &mut |read| {
                     let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
                     // A view of a temporary table ends with it.
@@ -94,7 +95,7 @@ impl Session {
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
                 qualify_calls(catalog, &mut query);
-                let view = self.view(&query, columns).await?;
+                let view = self.view(&query, columns, storable_options(options.clone(), catalog)?).await?;
                 ObjectKind::View(View { query: self.text_of_view(&query, catalog)?, ..view })
             }
             NewObject::Sequence { sequence, owner } => {
@@ -140,7 +141,7 @@ impl Session {
     }
 
     /// The definition of a view. Its query is planned once to find errors, and again whenever the view is read.
-    async fn view(&mut self, query: &str, names: &[String]) -> Result<View, SqlError> {
+    async fn view(&mut self, query: &str, names: &[String], options: ViewOptions) -> Result<View, SqlError> {
         let tree = parse_query_text(query)?;
         let (parameters, found) = self.describe_query(&tree, &[]).await?;
         if !parameters.is_empty() {
@@ -157,7 +158,7 @@ impl Session {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
-        Ok(View { query: query.to_owned(), columns, types, continuous: None, materialized: None })
+        Ok(View { query: query.to_owned(), columns, types, continuous: None, materialized: None, options })
     }
 
     pub(crate) async fn drop_tables(
@@ -256,6 +257,15 @@ pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
         Dropped::View | Dropped::Sequence => UNDEFINED_TABLE,
     };
     SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
+}
+
+/// The options that the cluster's version can store. An access node of 0.2.0 would ignore them (R43).
+pub(crate) fn storable_options(options: ViewOptions, catalog: &StatementCatalog) -> Result<ViewOptions, SqlError> {
+    match catalog.view.cluster_version().require(ClusterVersion::SECOND, "security_invoker or security_barrier") {
+        Ok(()) => Ok(options),
+        Err(refusal) if options.is_invoker || options.is_barrier => Err(refusal.into()),
+        Err(_) => Ok(ViewOptions::default()),
+    }
 }
 
 /// Resolves OWNED BY of a sequence.

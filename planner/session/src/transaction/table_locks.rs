@@ -370,11 +370,12 @@ fn changed(table: &Table) -> SqlError {
 
 /// Adds the tables that LOCK TABLE locks for a name: the table itself, a chunk's hypertable, or all tables of a view.
 fn add_lockable(
-    catalog: &StatementCatalog,
+    statement: &StatementCatalog,
     name: &Name,
     mode: LockMode,
     tables: &mut Vec<TableId>,
 ) -> Result<(), SqlError> {
+    let catalog = &*statement.for_relation_checks();
     let table = match catalog.named_chunk(name) {
         Some(Relation::Chunk(table, _)) => Some(table),
         _ => catalog.resolve(name),
@@ -388,14 +389,12 @@ fn add_lockable(
     let ObjectKind::View(view) = &object.kind else {
         return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("cannot lock relation \"{}\"", name.name)));
     };
-    catalog.check_schema(&object.namespace, Privileges::USAGE)?;
+    catalog.check_lookup(&object.namespace)?;
     let (held, _) = catalog.actor.privileges(&catalog.view.access(object.oid), ObjectClass::Relation);
-    let is_own = catalog.actor.is_superuser || catalog.is_new_object(object.oid);
-    if !is_own && !privileges_for(mode).iter().any(|one| held.has(*one)) {
+    if !privileges_for(mode).iter().any(|one| held.has(*one)) {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for view {}", object.name)));
     }
-    let of_owner = catalog.of_view(Some(&object.namespace), &object.name);
-    let inner = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner };
+    let inner = statement.within_view(&object);
     let mut names = Vec::new();
     map_relations(&view.query, &mut |read| {
         let is_view = inner.object(read).is_some_and(|object| matches!(object.kind, ObjectKind::View(_)));

@@ -18,6 +18,7 @@ use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::keyword;
+use crate::statement::OptionChange;
 use crate::tokens::Cursor;
 use crate::trees::bare_text;
 use crate::types::modifier;
@@ -59,6 +60,8 @@ pub enum TableAction {
         default: Option<String>,
     },
     SetType(NewType),
+    /// SET or RESET of options that only views have.
+    ViewOptions(Vec<OptionChange>),
     /// Statistics, storage or options of a column, which have no effect.
     TuneColumn {
         column: String,

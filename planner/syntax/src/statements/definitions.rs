@@ -9,6 +9,7 @@ use super::domains::domain_change;
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
 use super::tuning::{skips_options, tuning_action};
+use super::views::{changes_options, option_changes};
 use crate::name::Name;
 use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
 use crate::tokens::Cursor;
@@ -57,6 +58,7 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
             ObjectChange::Rename(cursor.identifier()?)
         }
         Dropped::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
+        Dropped::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
         Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
         Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))

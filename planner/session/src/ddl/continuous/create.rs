@@ -21,7 +21,7 @@ use meridian_planner_syntax::statements::continuous::{NewAggregate, Refresh};
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Bucketing, Continuous, INTERNAL, Progress};
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::object::{Object, ObjectKind, View, ViewOptions};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TABLE_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::time::US_PER_DAY;
@@ -182,7 +182,14 @@ impl Design {
         let (columns, types) = self.columns.into_iter().take(self.shown_count).map(|of| (of.name, of.sql_type)).unzip();
         let (source, bucketing, progress) = (self.source.id, self.bucketing, Progress::default());
         let continuous = Continuous { materialization, source, bucketing, is_real_time, progress };
-        View { query: self.query, columns, types, continuous: Some(Box::new(continuous)), materialized: None }
+        View {
+            query: self.query,
+            columns,
+            types,
+            continuous: Some(Box::new(continuous)),
+            materialized: None,
+            options: ViewOptions::default(),
+        }
     }
 }
 

@@ -1,0 +1,164 @@
+//! Parses CREATE VIEW, and the options of views.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::object::ViewOptions;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::alter_table::{TableAction, TableChange};
+use super::compression_settings::{Definition, boolean, definitions, invalid};
+use super::create_table::{column_names, placed};
+use crate::name::Name;
+use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
+use crate::tokens::Cursor;
+use crate::trees::parse_query;
+
+const INVOKER: &str = "security_invoker";
+const BARRIER: &str = "security_barrier";
+const CHECK_OPTION: &str = "check_option";
+
+/// `CREATE [OR REPLACE] [TEMPORARY] VIEW name [(columns)] [WITH (options)] AS query [WITH CHECK OPTION]`; `None` for
+/// any other CREATE.
+pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError> {
+    let cursor = &mut Cursor::new(start.text, start.rest());
+    cursor.skip(1);
+    let replaces = cursor.eat_words(&["or", "replace"]);
+    let has_scope = cursor.eat_word("local") || cursor.eat_word("global");
+    let is_temporary = cursor.eat_word("temp") || cursor.eat_word("temporary");
+    if (has_scope && !is_temporary) || !cursor.eat_word("view") {
+        return Ok(None);
+    }
+    let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
+    let (schema, name) = cursor.qualified()?;
+    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let columns = column_names(&mut Cursor::new(cursor.text, list))?;
+    let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
+    cursor.expect_word("as")?;
+    let (tokens, check_option) = split_check_option(cursor.rest());
+    let query = parse_query(cursor.text, tokens)?.to_string();
+    written.extend(check_option);
+    let options = changed_options(&ViewOptions::default(), &assignments(written)?);
+    let (name, kind) = (placed(Name { schema, name }, is_temporary)?, NewObject::View { query, columns, options });
+    Ok(Some(Statement::CreateObject(CreateObject { name, kind, replaces, if_not_exists }.into())))
+}
+
+/// An ALTER TABLE that sets or resets an option of views; `None` for any other.
+pub(crate) fn alter_as_table(start: &Cursor) -> Result<Option<Statement>, SqlError> {
+    let cursor = &mut Cursor::new(start.text, start.rest());
+    cursor.skip(2);
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    cursor.eat_word("only");
+    let (schema, name) = cursor.qualified()?;
+    let is_of_views = |option: &Definition| [INVOKER, BARRIER, CHECK_OPTION].contains(&option.name.as_str());
+    if !changes_options(cursor)
+        || !option_list(&mut Cursor::new(cursor.text, &cursor.rest()[1..]))?.iter().any(is_of_views)
+    {
+        return Ok(None);
+    }
+    let actions = vec![TableAction::ViewOptions(option_changes(cursor)?)];
+    cursor.expect_end()?;
+    let change = TableChange { table: Name { schema, name }, if_exists, actions, tag: "ALTER TABLE" };
+    Ok(Some(Statement::AlterTable(change.into())))
+}
+
+/// Whether `SET (` or `RESET (` comes next.
+pub(crate) fn changes_options(cursor: &Cursor) -> bool {
+    let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
+    has_list && (cursor.is_word("set") || cursor.is_word("reset"))
+}
+
+/// Reads any number of `SET (...)` and `RESET (...)`, with commas between them.
+pub(crate) fn option_changes(cursor: &mut Cursor) -> Result<Vec<OptionChange>, SqlError> {
+    let mut changes = Vec::new();
+    loop {
+        if cursor.eat_word("reset") {
+            changes.extend(resets(option_list(cursor)?)?);
+        } else {
+            cursor.expect_word("set")?;
+            changes.extend(assignments(option_list(cursor)?)?);
+        }
+        if !cursor.eat(&Token::Comma) {
+            return Ok(changes);
+        }
+    }
+}
+
+/// The options after some changes. As in PostgreSQL, an option that is set again moves to the end.
+pub fn changed_options(before: &ViewOptions, changes: &[OptionChange]) -> ViewOptions {
+    let mut reloptions = before.reloptions.clone();
+    for OptionChange { name, value } in changes {
+        reloptions.retain(|option| option.split('=').next() != Some(name));
+        reloptions.extend(value.iter().map(|value| format!("{name}={value}")));
+    }
+    let is_on = |name| value_of(&reloptions, name).is_some_and(|value| matches!(boolean(name, value), Ok(true)));
+    ViewOptions { is_invoker: is_on(INVOKER), is_barrier: is_on(BARRIER), reloptions }
+}
+
+/// The check option as `information_schema.views` shows it.
+pub fn check_option(reloptions: &[String]) -> String {
+    value_of(reloptions, CHECK_OPTION).unwrap_or("none").to_uppercase()
+}
+
+fn value_of<'a>(reloptions: &'a [String], name: &str) -> Option<&'a str> {
+    reloptions.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn option_list(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+    cursor.expect(&Token::LParen)?;
+    definitions(cursor)
+}
+
+fn assignments(written: Vec<Definition>) -> Result<Vec<OptionChange>, SqlError> {
+    let mut changes: Vec<OptionChange> = Vec::new();
+    for Definition { namespace, name, value } in written {
+        if let Some(namespace) = namespace {
+            return Err(invalid(format!("unrecognized parameter namespace \"{namespace}\"")));
+        }
+        if changes.iter().any(|earlier| earlier.name == name) {
+            return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+        }
+        let value = value.unwrap_or_else(|| "true".to_owned());
+        check_value(&name, &value)?;
+        changes.push(OptionChange { name, value: Some(value) });
+    }
+    Ok(changes)
+}
+
+fn check_value(name: &str, value: &str) -> Result<(), SqlError> {
+    match name {
+        INVOKER | BARRIER if value == value.trim() && boolean(name, value).is_ok() => Ok(()),
+        INVOKER | BARRIER => Err(invalid(format!("invalid value for boolean option \"{name}\": {value}"))),
+        CHECK_OPTION if matches!(value.to_ascii_lowercase().as_str(), "local" | "cascaded") => Ok(()),
+        CHECK_OPTION => {
+            Err(invalid(format!("invalid value for enum option \"{name}\": {value}"))
+                .with_hint("Write local or cascaded."))
+        }
+        _ => Err(invalid(format!("unrecognized parameter \"{name}\""))),
+    }
+}
+
+/// PostgreSQL ignores unknown names in RESET.
+fn resets(written: Vec<Definition>) -> Result<Vec<OptionChange>, SqlError> {
+    if written.iter().any(|option| option.value.is_some()) {
+        return Err(SqlError::new(SYNTAX_ERROR, "RESET must not include values for parameters"));
+    }
+    let plain = written.into_iter().filter(|option| option.namespace.is_none());
+    Ok(plain.map(|option| OptionChange { name: option.name, value: None }).collect())
+}
+
+/// The tokens before a final `WITH [LOCAL | CASCADED] CHECK OPTION`, and that clause as an option.
+fn split_check_option(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], Option<Definition>) {
+    let clauses: [(&[&str], &str); 3] = [
+        (&["with", "check", "option"], "cascaded"),
+        (&["with", "cascaded", "check", "option"], "cascaded"),
+        (&["with", "local", "check", "option"], "local"),
+    ];
+    for (words, value) in clauses {
+        let (query, end) = tokens.split_at(tokens.len().saturating_sub(words.len()));
+        if Cursor::new("", end).eat_words(words) {
+            let option = Definition { namespace: None, name: CHECK_OPTION.to_owned(), value: Some(value.to_owned()) };
+            return (query, Some(option));
+        }
+    }
+    (tokens, None)
+}
