@@ -46,13 +46,15 @@ pub struct Shown {
     pub reads: bool,
     /// The columns of each node, and the tables of all columns.
     pub outputs: bool,
+    /// Whether constants are left out, since they may come from rows that the role cannot read.
+    pub hides_constants: bool,
 }
 
 /// Draws the plans of one statement.
 pub struct Drawing<'a> {
     view: &'a CatalogView,
     shown: Shown,
-    text_of: TextOf<'a>,
+    text_of: Option<TextOf<'a>>,
     /// Whether columns are written with their tables.
     qualifies: bool,
     /// The number of scans so far, by the name of their table.
@@ -64,6 +66,7 @@ impl<'a> Drawing<'a> {
     /// `plans` are all plans that will be drawn.
     pub fn new(view: &'a CatalogView, shown: Shown, text_of: TextOf<'a>, plans: &[&Plan]) -> Self {
         let qualifies = shown.outputs || plans.iter().map(|plan| remote::leaves_of(plan).len()).sum::<usize>() > 1;
+        let text_of = (!shown.hides_constants).then_some(text_of);
         Self { view, shown, text_of, qualifies, scans: HashMap::new(), bytes_received: 0 }
     }
 

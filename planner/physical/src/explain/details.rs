@@ -69,7 +69,7 @@ pub(super) fn describe(plan: &Plan, sql: &Sql<'_>) -> Node {
         let functions: Vec<String> = functions.iter().map(|function| window(function.as_ref(), sql)).collect();
         columns = Some([texts(sql.inputs[0]), functions.clone()].concat());
         node.add("Functions", functions);
-    } else if !facts.is_silent {
+    } else if !facts.is_silent && !sql.hides_constants() {
         displayed(plan, sql).into_iter().for_each(|(name, value)| node.add(&name, value));
     }
     Node { output: labels(plan, columns, sql.inputs), ..node }

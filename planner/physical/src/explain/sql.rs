@@ -30,6 +30,9 @@ pub type TextOf<'a> = &'a dyn Fn(&ScalarValue, &SqlType) -> Option<String>;
 const ITEMS_MAX: usize = 32;
 const CONSTANT_CHARS_MAX: usize = 256;
 
+/// The mark of a hidden constant. It has no number, which would tell equal values from different ones.
+const HIDDEN_CONSTANT: &str = "$?";
+
 /// The character between a column's name and the number that makes it unique within its statement.
 const HIDDEN: char = '\u{1}';
 
@@ -37,14 +40,19 @@ const HIDDEN: char = '\u{1}';
 #[derive(Clone, Copy)]
 pub(super) struct Sql<'a> {
     pub inputs: &'a [&'a [Label]],
-    text_of: TextOf<'a>,
+    /// `None` if constants are hidden.
+    text_of: Option<TextOf<'a>>,
     /// The type of constants that are held as bytes. Only the operand beside them tells it.
     packed: Option<Packed>,
 }
 
 impl<'a> Sql<'a> {
-    pub fn new(inputs: &'a [&'a [Label]], text_of: TextOf<'a>) -> Self {
+    pub fn new(inputs: &'a [&'a [Label]], text_of: Option<TextOf<'a>>) -> Self {
         Self { inputs, text_of, packed: None }
+    }
+
+    pub fn hides_constants(&self) -> bool {
+        self.text_of.is_none()
     }
 
     /// For the constants that are compared with values of a field.
@@ -118,6 +126,7 @@ impl<'a> Sql<'a> {
     }
 
     pub fn constant(&self, value: &ScalarValue) -> String {
+        let Some(text_of) = self.text_of else { return HIDDEN_CONSTANT.to_owned() };
         let data_type = value.data_type();
         if let ScalarValue::Struct(row) = value
             && !value.is_null()
@@ -127,7 +136,7 @@ impl<'a> Sql<'a> {
         }
         let packed = self.packed.filter(|_| data_type == DataType::Binary).map(SqlType::Packed);
         let mut types = packed.into_iter().chain(SqlType::of_arrow(&data_type)).filter(|_| !value.is_null());
-        let Some((text, of)) = types.find_map(|of| Some(((self.text_of)(value, &of)?, of))) else {
+        let Some((text, of)) = types.find_map(|of| Some((text_of(value, &of)?, of))) else {
             return if value.is_null() { "NULL".to_owned() } else { value.to_string() };
         };
         let text = shortened(text, CONSTANT_CHARS_MAX);

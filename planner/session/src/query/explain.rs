@@ -2,6 +2,7 @@
 //! PostgreSQL.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
@@ -19,6 +20,7 @@ use meridian_planner_syntax::statements::locking::LockingQuery;
 use meridian_planner_syntax::statements::merge::Merge;
 use meridian_planner_syntax::statements::update_delete::Change;
 use meridian_proto::SqlType;
+use meridian_proto::role::Privileges;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -100,6 +102,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        let privileged_reads = self.privileged_reads.load(Ordering::Relaxed);
         let explained = match statement {
             Statement::Execute { name, arguments } => {
                 let prepared = self.find_prepared(name)?;
@@ -129,7 +132,11 @@ impl Session {
                 staged.describe(self.gateway.tasks_for(Texts::None)).await?;
             }
         }
-        let document = self.document(options, explained);
+        let hides_constants = options.analyze
+            && explained.part.may_inline_rows()
+            && (self.privileged_reads.load(Ordering::Relaxed) != privileged_reads
+                || !self.may_read_tables(&explained.part));
+        let document = self.document(options, explained, hides_constants);
         let lines = match options.format {
             ExplainFormat::Text => document.text(),
             ExplainFormat::Json => vec![document.json()],
@@ -255,12 +262,24 @@ impl Session {
         Ok(plans)
     }
 
-    fn document(&self, options: ExplainOptions, explained: Explained) -> Document {
+    /// Whether the role may read all scanned tables. It may change a table without that.
+    fn may_read_tables(&self, part: &Part) -> bool {
+        let catalog = self.current_catalog();
+        let mut tables = part.plans().into_iter().flat_map(tables_of);
+        tables.all(|table| catalog.check_table(&table, Privileges::SELECT).is_ok())
+    }
+
+    fn document(&self, options: ExplainOptions, explained: Explained, hides_constants: bool) -> Document {
         let Explained { part, was_kept, planning, execution } = explained;
         let (view, format) = (self.gateway.cluster.catalog.current(), self.format());
         let text_of = |value: &ScalarValue, of: &SqlType| text_of(value, of, &format);
-        let shown =
-            Shown { costs: options.costs, actuals: options.analyze, reads: options.buffers, outputs: options.verbose };
+        let shown = Shown {
+            costs: options.costs,
+            actuals: options.analyze,
+            reads: options.buffers,
+            outputs: options.verbose,
+            hides_constants,
+        };
         let mut drawing = Drawing::new(&view, shown, &text_of, &part.plans());
         let root = part.draw(&mut drawing);
         let listed = if options.settings { self.settings().listed() } else { Vec::new() };
@@ -279,6 +298,11 @@ impl Session {
 }
 
 impl Part {
+    /// Whether a run may turn rows into constants of the plan, as the stages of joins and subqueries do.
+    fn may_inline_rows(&self) -> bool {
+        !matches!(self, Self::Query(plan) if !plan.is::<StagedExec>())
+    }
+
     fn plans(&self) -> Vec<&Plan> {
         match self {
             Self::Query(plan) | Self::Broadcast(plan) | Self::Locked(plan) => vec![plan],
