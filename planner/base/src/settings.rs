@@ -200,6 +200,8 @@ struct Saved {
     before: Values,
     /// Values to keep after a commit.
     after: Values,
+    /// Whether the values belong to a statement that runs without an open transaction.
+    is_autocommit: bool,
 }
 
 impl Settings {
@@ -249,7 +251,7 @@ impl Settings {
     }
 
     fn find(&self, key: &str) -> Option<String> {
-        if self.transaction.is_none()
+        if self.transaction.as_ref().is_none_or(|saved| saved.is_autocommit)
             && key.starts_with("transaction_")
             && BY_NAME.contains_key(&*format!("default_{key}"))
         {
@@ -307,6 +309,11 @@ impl Settings {
 
     /// Sets a parameter that SET cannot set. The caller has checked that the session may do so.
     pub fn assign(&mut self, key: &str, value: Option<String>, local: bool) {
+        // The end of a statement must not bring back a role that the server has switched to and back from.
+        if let Some(saved) = self.transaction.as_mut().filter(|saved| saved.is_autocommit) {
+            write_value(&mut saved.before, key, value.as_deref());
+            write_value(&mut saved.after, key, value.as_deref());
+        }
         self.put(key, value, local);
     }
 
@@ -327,20 +334,39 @@ impl Settings {
     }
 
     fn put(&mut self, key: &str, value: Option<String>, local: bool) {
-        let write = |values: &mut Values| match &value {
-            Some(value) => values.insert(key.to_owned(), value.clone()),
-            None => values.remove(key),
-        };
-        write(&mut self.current);
+        // As in PostgreSQL, a client's own parameter stays defined once it was named, and is reset to the empty text.
+        if !BY_NAME.contains_key(key) && !self.start.contains_key(key) {
+            self.start.insert(key.to_owned(), String::new());
+        }
+        write_value(&mut self.current, key, value.as_deref());
         if let Some(saved) = self.transaction.as_mut().filter(|_| !local) {
-            write(&mut saved.after);
+            write_value(&mut saved.after, key, value.as_deref());
         }
     }
 
     pub fn begin(&mut self) {
-        if self.transaction.is_none() {
-            self.transaction = Some(Saved { before: self.current.clone(), after: self.current.clone() });
+        self.saved().is_autocommit = false;
+    }
+
+    /// Lets a statement outside of a transaction undo its changes. Only one that changes a setting pays for the copies.
+    pub fn begin_autocommit(&mut self) {
+        self.saved();
+    }
+
+    /// Ends the statement of [`Self::begin_autocommit`]. An open transaction is left alone.
+    pub fn end_autocommit(&mut self, committed: bool) {
+        if self.transaction.as_ref().is_some_and(|saved| saved.is_autocommit) {
+            self.end(committed);
         }
+    }
+
+    fn saved(&mut self) -> &mut Saved {
+        let current = &self.current;
+        self.transaction.get_or_insert_with(|| Saved {
+            before: current.clone(),
+            after: current.clone(),
+            is_autocommit: true,
+        })
     }
 
     pub fn end(&mut self, committed: bool) {
@@ -487,6 +513,13 @@ const DATE_STYLE: &str = "datestyle";
 /// Parses a DateStyle that was already checked.
 fn date_style(value: &str) -> DateStyle {
     DateStyle::parse(value, DateStyle::default(), DateStyle::default()).unwrap_or_default()
+}
+
+fn write_value(values: &mut Values, key: &str, value: Option<&str>) {
+    match value {
+        Some(value) => values.insert(key.to_owned(), value.to_owned()),
+        None => values.remove(key),
+    };
 }
 
 fn canonical_key(name: &str) -> String {

@@ -258,6 +258,7 @@ impl Session {
                     format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
                 return Err(SqlError::new(PROTOCOL_VIOLATION, message));
             }
+            self.settings().end_autocommit(true);
             let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
             self.conclude(&prepared.statement, outcome)
         })
@@ -267,6 +268,7 @@ impl Session {
     pub fn run(&mut self, statement: Statement, cancel: CancellationToken) -> BoxFuture<'_, Result<Outcome, SqlError>> {
         Box::pin(async move {
             self.check_not_failed(&statement)?;
+            self.settings().end_autocommit(true);
             let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
             self.conclude(&statement, outcome)
         })
@@ -375,8 +377,9 @@ impl Session {
     }
 
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
-    /// that a transaction holds, such as its advisory locks.
+    /// that a transaction holds, such as its advisory locks and local settings.
     pub fn rest(&mut self) {
+        self.settings().end_autocommit(true);
         self.log_duration();
         let open = self.transaction.as_ref().filter(|open| open.is_block());
         if let Some(present) = &self.present {

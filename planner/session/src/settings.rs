@@ -15,20 +15,22 @@ use crate::stream::ready;
 
 impl Session {
     pub(crate) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+        if local && self.transaction.is_none() {
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "SET LOCAL can only be used in transaction blocks");
+            // The statement is its own transaction, so only the check of the value remains.
+            self.settings().begin();
+            let checked = self.assign_setting(name, value, local);
+            self.settings().end(false);
+            return checked;
+        }
+        self.assign_setting(name, value, local)
+    }
+
+    fn assign_setting(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
         if is_role(name) {
             return self.set_role(name, value, local);
         }
-        if local && self.transaction.is_none() {
-            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "SET LOCAL can only be used in transaction blocks");
-        }
-        let mut settings = self.settings();
-        if local && self.transaction.is_none() {
-            // Outside of a transaction, SET LOCAL only checks the value.
-            let mut scratch = settings.clone();
-            apply(&mut scratch, name, value, local)?;
-        } else {
-            apply(&mut settings, name, value, local)?;
-        }
+        apply(&mut self.settings(), name, value, local)?;
         Ok(Outcome::Done { tag: "SET".to_owned() })
     }
 

@@ -85,7 +85,7 @@ impl Session {
                     open.discard(&self.gateway).await;
                 }
                 Some(_) => self.rollback().await,
-                None => {}
+                None => self.settings().end_autocommit(false),
             }
             self.unlock_after_error().await;
         })

@@ -329,6 +329,7 @@ impl SessionFunction {
         let (names, values) = (columns[0].as_string::<i32>(), columns[1].as_string::<i32>());
         let locals = columns[2].as_boolean();
         let mut settings = self.environment.settings();
+        settings.begin_autocommit();
         let mut results = Vec::with_capacity(names.len());
         for row in 0..names.len() {
             if names.is_null(row) {

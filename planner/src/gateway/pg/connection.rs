@@ -210,6 +210,7 @@ impl Connection<'_> {
     /// Ends a request: sends notices and changed parameters, and tells the client that it may send the next request.
     pub(super) fn ready(&mut self) {
         self.tell_notices();
+        self.session.rest();
         for (name, value) in self.session.take_changed_parameters() {
             if name == "client_encoding" {
                 self.wire.set_encoding(self.session.client_encoding());
@@ -217,7 +218,6 @@ impl Connection<'_> {
             backend::parameter_status(self.wire.output(), &name, &value);
         }
         self.release_dropped();
-        self.session.rest();
         self.recorder.settle(self.session.is_in_transaction());
         let status = self.session.transaction_status();
         if status == TransactionStatus::Idle {
