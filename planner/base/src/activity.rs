@@ -8,10 +8,12 @@ use meridian_proto::{DatabaseId, TransactionId, wire};
 
 use crate::peers::Peers;
 use crate::settings::Settings;
+use crate::statement_text::{logged, password_position};
 use crate::usage::Usage;
 
 /// Maximum number of bytes of a statement's text that are stored, as in PostgreSQL.
 const QUERY_BYTES_MAX: usize = 1024;
+const STRING_STARTS: [char; 2] = ['\'', '$'];
 
 /// All connected clients, by the process numbers of their sessions.
 #[derive(Debug, Default)]
@@ -52,6 +54,10 @@ pub struct Doing {
     pub changed_us: i64,
     /// Text of the running statement, or of the last one.
     pub query: String,
+    /// The running statement for the log, without the others of its message.
+    statement: String,
+    /// Whether any constant of the message may be a password.
+    has_password: bool,
     pub query_us: i64,
     pub transaction_us: Option<i64>,
     /// The latest transaction on the data nodes.
@@ -59,6 +65,20 @@ pub struct Doing {
     /// Identifier of the snapshot that the open transaction keeps.
     pub snapshot: Option<String>,
     pub has_exported: bool,
+}
+
+impl Doing {
+    /// Removes the strings of a statement whose code turns out to set a password.
+    pub fn hide_strings(&mut self) {
+        self.has_password = true;
+        self.query.truncate(self.query.find(STRING_STARTS).unwrap_or(self.query.len()));
+        self.statement = logged(&self.statement, true).into_owned();
+    }
+
+    fn note_statement(&mut self, text: &str) {
+        self.statement.clear();
+        self.statement.push_str(&logged(text, self.has_password));
+    }
 }
 
 /// A row of `pg_prepared_statements` or `pg_cursors`. It is listed until it is dropped.
@@ -192,6 +212,16 @@ impl Present {
     }
 
     /// The text of the running statement, without secrets.
+    pub fn statement(&self) -> String {
+        lock(&self.client.doing).statement.clone()
+    }
+
+    /// Notes which statement of a message runs next.
+    pub fn note_statement(&self, text: &str) {
+        lock(&self.client.doing).note_statement(text);
+    }
+
+    /// The start of the running message, without secrets.
     pub fn query(&self) -> String {
         self.client.doing().query
     }
@@ -207,7 +237,10 @@ impl Present {
         let mut doing = lock(&self.client.doing);
         if let Some(query) = query {
             doing.query.clear();
-            doing.query.push_str(shown_part(query));
+            let password = password_position(query);
+            doing.query.push_str(shown_part(query, password));
+            doing.has_password = password.is_some();
+            doing.note_statement(query);
         }
         (doing.state, doing.query_us, doing.changed_us) = ("active", now_us, now_us);
     }
@@ -230,13 +263,12 @@ impl Drop for Present {
     }
 }
 
-/// The part of a statement that other roles and the log may see. It ends before the first string after PASSWORD.
-pub fn shown_part(query: &str) -> &str {
-    const WORD: &[u8] = b"password";
+/// The part of a message that other roles may see. With the word PASSWORD anywhere, it ends before its first string.
+fn shown_part(query: &str, password: Option<usize>) -> &str {
     let query = &query[..query.floor_char_boundary(QUERY_BYTES_MAX)];
-    let word = query.as_bytes().windows(WORD.len()).position(|window| window.eq_ignore_ascii_case(WORD));
-    let secret = word.and_then(|word| Some(word + query[word..].find(['\'', '"', '$'])?));
-    &query[..secret.unwrap_or(query.len())]
+    let Some(word) = password else { return query };
+    let is_secret = |(at, letter): &(usize, char)| STRING_STARTS.contains(letter) || (*letter == '"' && *at > word);
+    &query[..query.char_indices().find(is_secret).map_or(query.len(), |(at, _)| at)]
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //!
 //! No constant reaches a normalized text, so such a text holds no password.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ const TOKENS_MAX: usize = 4096;
 const NORMALIZED_BYTES_MAX: usize = 2048;
 /// Length from which a statement is no example. It bounds the memory of an entry.
 pub const EXAMPLE_BYTES_MAX: usize = 8192;
+/// Most bytes of a statement in a line of the log.
+const LOGGED_BYTES_MAX: usize = EXAMPLE_BYTES_MAX;
 /// The parameters of FNV-1a, which gives the same ids on all nodes and in all versions.
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x100_0000_01b3;
@@ -20,12 +23,17 @@ const FNV_PRIME: u64 = 0x100_0000_01b3;
 pub struct KeptText {
     pub id: u64,
     pub start: Arc<str>,
+    /// The text for the log and for `pg_stat_activity`.
+    pub logged: Arc<str>,
 }
 
 impl KeptText {
     #[must_use]
     pub fn new(sql: &str) -> Self {
-        Self { id: id_of(sql), start: sql[..sql.ceil_char_boundary(EXAMPLE_BYTES_MAX)].into() }
+        let start: Arc<str> = sql[..sql.ceil_char_boundary(EXAMPLE_BYTES_MAX)].into();
+        let logged =
+            if start.len() == sql.len() { Arc::clone(&start) } else { logged(sql, mentions_password(sql)).into() };
+        Self { id: id_of(sql), start, logged }
     }
 }
 
@@ -74,7 +82,7 @@ pub fn normalized(sql: &str) -> String {
 /// The statement with `literals` in place of its parameters; `None` if it is too long, or may hold a password.
 #[must_use]
 pub fn example(sql: &str, literals: &[String]) -> Option<String> {
-    if sql.len() >= EXAMPLE_BYTES_MAX || sql.to_ascii_lowercase().contains("password") {
+    if sql.len() >= EXAMPLE_BYTES_MAX || mentions_password(sql) {
         return None;
     }
     let (mut text, mut end) = (String::new(), 0);
@@ -90,6 +98,44 @@ pub fn example(sql: &str, literals: &[String]) -> Option<String> {
     }
     text.push_str(&sql[end..]);
     Some(text.trim().to_owned())
+}
+
+/// Whether any string of a text may be a password. Code can build ALTER ROLE from strings that stand before the word.
+#[must_use]
+pub fn mentions_password(sql: &str) -> bool {
+    password_position(sql).is_some()
+}
+
+/// Searches for the word's rarest letter, since the text may be megabytes of rows.
+pub(crate) fn password_position(sql: &str) -> Option<usize> {
+    const WORD: &[u8] = b"password";
+    let bytes = sql.as_bytes();
+    let mut starts = memchr::memchr2_iter(b'w', b'W', bytes).filter_map(|at| at.checked_sub("pass".len()));
+    starts.find(|start| bytes.get(*start..start + WORD.len()).is_some_and(|word| word.eq_ignore_ascii_case(WORD)))
+}
+
+/// A statement for the log. A long one loses its comments and blanks first, so that they cannot push its names out.
+#[must_use]
+pub fn logged(sql: &str, hides_constants: bool) -> Cow<'_, str> {
+    if !hides_constants && sql.len() <= LOGGED_BYTES_MAX {
+        return Cow::Borrowed(sql);
+    }
+    let (mut text, mut end, mut previous) = (String::new(), 0, "");
+    for token in Tokens::new(sql) {
+        if token.start > end && !text.is_empty() {
+            text.push(' ');
+        }
+        let written = &sql[token.start..token.end];
+        let is_misquoted = token.kind == Kind::Quoted && previous.eq_ignore_ascii_case("password");
+        let shown = if hides_constants && (token.kind == Kind::Constant || is_misquoted) { "?" } else { written };
+        let room = LOGGED_BYTES_MAX - text.len();
+        text.push_str(&shown[..shown.floor_char_boundary(room)]);
+        if shown.len() >= room {
+            break;
+        }
+        (end, previous) = (token.end, written);
+    }
+    Cow::Owned(text)
 }
 
 /// The texts of the `count` statements of a script. Each gets the whole script if its semicolons say otherwise, as
@@ -178,7 +224,7 @@ impl<'a> Tokens<'a> {
                 [b'/', b'*', ..] => (depth, self.at) = (depth + 1, self.at + 2),
                 [b'*', b'/', ..] if depth > 0 => (depth, self.at) = (depth - 1, self.at + 2),
                 [byte, ..] if depth > 0 || byte.is_ascii_whitespace() => self.at += 1,
-                [b'-', b'-', ..] => self.at = self.end_of(self.at, |byte| byte != b'\n'),
+                [b'-', b'-', ..] => self.at = self.end_of(self.at, |byte| !matches!(byte, b'\n' | b'\r')),
                 _ => return,
             }
         }

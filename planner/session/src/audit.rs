@@ -5,6 +5,7 @@
 use meridian_planner_base::activity::Present;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::statement_text::logged;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::CodeStatement;
 use meridian_planner_syntax::statement::Statement;
@@ -17,7 +18,8 @@ use crate::session::Session;
 const AUDITED: [&str; 7] = ["CREATE", "ALTER", "DROP", "TRUNCATE", "GRANT", "REVOKE", "REASSIGN"];
 
 impl Session {
-    pub(crate) fn audit(&self, statement: &Statement, outcome: &Result<Outcome, SqlError>) {
+    /// `nested` is the text of a statement that a routine runs. Its constants may be secrets, and are hidden.
+    pub(crate) fn audit(&self, statement: &Statement, nested: Option<&str>, outcome: &Result<Outcome, SqlError>) {
         let event = match (statement, outcome) {
             (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
             (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
@@ -27,7 +29,10 @@ impl Session {
             (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
             _ => return,
         };
-        let text = self.present.as_ref().map(Present::query);
+        let text = match nested {
+            Some(text) => Some(logged(text, true).into_owned()),
+            None => self.present.as_ref().map(Present::statement),
+        };
         info!(target: "audit", user = self.user, pid = self.pid, database = self.database, statement = text, "{event}");
     }
 
@@ -39,7 +44,8 @@ impl Session {
             _ => false,
         };
         if let Some(present) = self.present.as_ref().filter(|_| is_wanted) {
-            info!(user = self.user, pid = self.pid, database = self.database, statement = present.query(), "statement");
+            let statement = present.statement();
+            info!(user = self.user, pid = self.pid, database = self.database, statement, "statement");
         }
     }
 

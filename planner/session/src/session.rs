@@ -192,6 +192,13 @@ impl Session {
         }
     }
 
+    /// Notes which statement of a message with several runs next, for the log.
+    pub fn note_statement(&self, text: &str) {
+        if let Some(present) = &self.present {
+            present.note_statement(text);
+        }
+    }
+
     /// Whether a transaction is open, be it an implicit one.
     #[must_use]
     pub fn is_in_transaction(&self) -> bool {
@@ -279,7 +286,7 @@ impl Session {
         if matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. }) {
             self.gateway.locks.end(self.pid, true);
         }
-        self.audit(statement, &outcome);
+        self.audit(statement, None, &outcome);
         self.log_statement(statement);
         outcome
     }

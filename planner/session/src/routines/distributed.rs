@@ -4,6 +4,7 @@
 use arrow::array::Array;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::statement_text::split;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::statement::Statement;
@@ -24,7 +25,8 @@ impl Session {
     /// The procedure fails at the first error. The function returns results and errors as rows.
     pub(super) async fn distributed_exec(&mut self, frame: &mut Frame, is_procedure: bool) -> Result<(), SqlError> {
         let [query, names, transactional] = [0, 1, 2].map(|place| self.scalar_of(frame.variables[place].value.clone()));
-        let statements = self.parse(&query.shown(&Format::default()).unwrap_or_default())?;
+        let script = query.shown(&Format::default()).unwrap_or_default();
+        let statements = self.parse(&script)?;
         if statements.is_empty() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
         }
@@ -42,7 +44,7 @@ impl Session {
         {
             return Err(SqlError::unsupported("a table cannot be truncated or dropped on some data nodes only"));
         }
-        for statement in &statements {
+        for (statement, text) in statements.iter().zip(split(&script, statements.len())) {
             let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
             // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.
             let snapshot =
@@ -53,7 +55,7 @@ impl Session {
                 let (mark, before) = (open.mark(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));
                 self.code.level.node = target.map(|(id, _)| *id);
-                let result = self.run_nested(statement).await;
+                let result = self.run_nested(statement, text).await;
                 self.open_mut()?.pin(before);
                 self.code.level.node = None;
                 if result.is_err() {

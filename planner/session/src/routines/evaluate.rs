@@ -12,9 +12,11 @@ use futures::future::BoxFuture;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{ColumnBuilder, Format};
+use meridian_planner_base::activity::Doing;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::statement_text::{mentions_password, split};
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::Enums;
@@ -55,11 +57,12 @@ impl Session {
         with_stack(Box::pin(async move {
             debug!(depth = self.code.level.depth, "a routine runs a statement");
             let mut rows = Rows::default();
-            for statement in self.parse(text)? {
+            let statements = self.parse(text)?;
+            for (own_text, statement) in split(text, statements.len()).into_iter().zip(statements) {
                 let refreshes = matches!(&statement, Statement::Call(call) if called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some());
                 rows = match refreshes && self.code.level.depth > 0 {
-                    true => Box::pin(self.run_refresh(&statement)).await?,
-                    false => self.run_nested(&statement).await?,
+                    true => Box::pin(self.run_refresh(&statement, own_text)).await?,
+                    false => self.run_nested(&statement, own_text).await?,
                 };
             }
             if text.to_ascii_lowercase().contains("set_config") {
@@ -71,7 +74,7 @@ impl Session {
 
     /// Refreshes a continuous aggregate in a transaction of its own. The refresh must see the caller's rows, and must
     /// be durable before the caller drops their chunks.
-    async fn run_refresh(&mut self, call: &Statement) -> Result<Rows, SqlError> {
+    async fn run_refresh(&mut self, call: &Statement, text: &str) -> Result<Rows, SqlError> {
         if !self.code.level.may_commit {
             return Err(SqlError::new(
                 ACTIVE_SQL_TRANSACTION,
@@ -79,11 +82,14 @@ impl Session {
             ));
         }
         self.next_transaction(true).await?;
-        let rows = self.run_nested(call).await?;
+        let rows = self.run_nested(call, text).await?;
         self.next_transaction(true).await.map(|()| rows)
     }
 
-    pub(super) async fn run_nested(&mut self, statement: &Statement) -> Result<Rows, SqlError> {
+    pub(super) async fn run_nested(&mut self, statement: &Statement, text: &str) -> Result<Rows, SqlError> {
+        if matches!(statement, Statement::Role(_)) && mentions_password(text) {
+            self.gateway.activity.note(self.pid, Doing::hide_strings);
+        }
         self.check_nested(statement)?;
         if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
             self.code.cache = Cache::default();
@@ -99,7 +105,7 @@ impl Session {
         }
         let cancel = self.code.cancel();
         let outcome = self.run_statement(statement, &[], &cancel).await;
-        self.audit(statement, &outcome);
+        self.audit(statement, Some(text), &outcome);
         self.rows_of_outcome(outcome?).await
     }
 

@@ -151,6 +151,7 @@ impl Call {
         while let Some((text, statement)) = statements.next() {
             self.recorder.start();
             self.door.counters.statements.add(1);
+            self.session.note_statement(text);
             let outcome = self.session.run(statement, self.cancel.clone()).await?;
             count = self.deliver(outcome, if statements.len() == 0 { output } else { &mut discarded }).await?;
             self.recorder.note_changed(count);

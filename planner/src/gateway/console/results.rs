@@ -73,6 +73,7 @@ async fn run_script(call: &mut Call, sql: &str) -> Result<Table, SqlError> {
     for (index, (statement, text)) in statements.into_iter().zip(split(sql, count)).enumerate() {
         call.door.counters.statements.add(1);
         call.recorder.start();
+        call.session.note_statement(text);
         let outcome = call.session.run(statement, call.cancel.clone()).await?;
         table = collect(outcome, call.session.format(), index + 1 == count).await?;
         call.recorder.note_sent(table.rows.len() as u64);

@@ -219,7 +219,7 @@ impl Connection<'_> {
                 Some(prepared) => {
                     let running = self.start(portal.token.clone());
                     let formats = &portal.formats;
-                    self.session.begin_statement(Some(&portal.text.start));
+                    self.session.begin_statement(Some(&portal.text.logged));
                     self.recorder.start();
                     let example = example_values(&values);
                     portal.state = self.execute_first(&running, &prepared, values, formats, rows_max).await?;

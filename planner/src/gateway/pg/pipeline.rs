@@ -61,7 +61,7 @@ impl Connection<'_> {
         self.recorder.start();
         if self.session.bound_rows_have_keys() {
             let running = self.start(CancellationToken::new());
-            self.session.begin_statement(Some(&text.start));
+            self.session.begin_statement(Some(&text.logged));
             let admitted = self.session.admit_bound(&bind.statement, unnamed, &bound, running.token());
             if !Box::pin(running.watch(self.wire, admitted)).await.map_err(|error| running.explain(error))? {
                 return Ok(false);
@@ -72,7 +72,7 @@ impl Connection<'_> {
             .insert_bound(&bind.statement, unnamed, &bound)
             .map_err(|(number, error)| in_parameter(error.into(), "", number))?;
         if is_done {
-            self.session.begin_statement(Some(&text.start));
+            self.session.begin_statement(Some(&text.logged));
             self.recorder.note_changed(1);
             finish_prepared(&mut self.recorder, &self.session, text, (&[], &[]), 1);
             self.wire.consume(bytes);
@@ -134,7 +134,7 @@ impl Connection<'_> {
     pub(super) async fn execute_batch(&mut self, batch: &Batch) -> Result<bool, Failure> {
         let Some(prepared) = &batch.saved.prepared else { return Ok(false) };
         let running = self.start(CancellationToken::new());
-        self.session.begin_statement(Some(&batch.saved.text.start));
+        self.session.begin_statement(Some(&batch.saved.text.logged));
         self.recorder.start();
         let counts =
             running.watch(self.wire, self.session.execute_batch(prepared, &batch.values, running.token())).await;

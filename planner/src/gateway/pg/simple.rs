@@ -33,6 +33,7 @@ impl Connection<'_> {
                 self.session.begin_implicit().await;
                 self.implicit = true;
                 check_may_be_among_others(&statement)?;
+                self.session.note_statement(text);
             }
             self.recorder.start();
             self.query_statement(statement, index + 1 == count).await?;
