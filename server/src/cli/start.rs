@@ -79,8 +79,12 @@ pub struct StartArgs {
 }
 
 pub fn run(args: StartArgs) -> Result<(), Failure> {
-    let config = Config::from_settings(&args.config.settings()?)?;
+    let settings = args.config.settings()?;
+    let config = Config::from_settings(&settings)?;
     crate::telemetry::start(&config)?;
+    if let Some(file) = settings.exposed_file() {
+        tracing::warn!("{} holds a secret, and other users can read it; run `chmod o= {0}`", file.display());
+    }
     crate::node::run(config, args.json)
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use toml::Spanned;
@@ -176,6 +177,15 @@ impl Settings {
             Some((Value::Secret(_), _)) => HIDDEN.to_owned(),
             None => String::new(),
         }
+    }
+
+    /// The configuration file, if it supplies a secret and every user of the machine may read it.
+    pub fn exposed_file(&self) -> Option<&Path> {
+        let file = self.values.values().find_map(|entry| match entry {
+            (Value::Secret(_), Origin::File { path, .. }) => Some(path.as_path()),
+            _ => None,
+        });
+        file.filter(|path| path.metadata().is_ok_and(|file| file.mode() & libc::S_IROTH != 0))
     }
 
     pub fn secret(&self, name: &str) -> Option<String> {
