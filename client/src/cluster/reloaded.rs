@@ -2,18 +2,33 @@
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::{info, warn};
 
-/// Inode, size and change time of each file. Unlike the modification time, the change time also follows `chmod`.
-type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+/// Inode, size and change time of a file. Unlike the modification time, the change time also follows `chmod`.
+type Stamp = Option<(u64, u64, i64, i64)>;
+type Reader<T> = Box<dyn Fn(&mut WatchedFiles) -> Result<T, String> + Send + Sync>;
 
 pub struct Reloaded<T> {
-    files: Vec<PathBuf>,
-    read: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
-    loaded: Mutex<(Stamps, Arc<T>)>,
+    read: Reader<T>,
+    loaded: Mutex<(WatchedFiles, Arc<T>)>,
+}
+
+/// The files whose change makes a value be read again.
+#[derive(Default)]
+pub struct WatchedFiles(Vec<(PathBuf, Stamp)>);
+
+impl WatchedFiles {
+    /// Must be called before the file is read, or a change in between would be missed.
+    pub fn add(&mut self, file: &Path) {
+        self.0.push((file.to_owned(), stamp(file)));
+    }
+
+    fn have_changed(&self) -> bool {
+        self.0.iter().any(|(file, known)| stamp(file) != *known)
+    }
 }
 
 impl<T> Reloaded<T> {
@@ -23,34 +38,50 @@ impl<T> Reloaded<T> {
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Self, String> {
-        let loaded = Mutex::new((stamps(&files), Arc::new(read()?)));
-        Ok(Self { files, read: Box::new(read), loaded })
+        Self::watching(move |watched| {
+            files.iter().for_each(|file| watched.add(file));
+            read()
+        })
+    }
+
+    /// Like [`Self::open`], for files that name further files.
+    pub fn watching(
+        read: impl Fn(&mut WatchedFiles) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let mut watched = WatchedFiles::default();
+        let value = Arc::new(read(&mut watched)?);
+        Ok(Self { read: Box::new(read), loaded: Mutex::new((watched, value)) })
     }
 
     pub fn current(&self) -> Arc<T> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = stamps(&self.files);
-        if now != loaded.0 {
-            loaded.0 = now;
-            match (self.read)() {
+        let (watched, value) = &mut *loaded;
+        if watched.have_changed() {
+            *watched = WatchedFiles::default();
+            match (self.read)(watched) {
                 Ok(new) => {
-                    info!(files = ?self.files, "read changed files");
-                    loaded.1 = Arc::new(new);
+                    info!(files = ?watched, "read changed files");
+                    *value = Arc::new(new);
                 }
                 Err(error) => warn!(%error, "a changed file is not used"),
             }
         }
-        Arc::clone(&loaded.1)
+        Arc::clone(value)
+    }
+}
+
+impl fmt::Debug for WatchedFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(file, _)| file)).finish()
     }
 }
 
 impl<T> fmt::Debug for Reloaded<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reloaded").field("files", &self.files).finish_non_exhaustive()
+        f.debug_struct("Reloaded").finish_non_exhaustive()
     }
 }
 
-fn stamps(files: &[PathBuf]) -> Stamps {
-    let stamp = |file: std::fs::Metadata| (file.ino(), file.size(), file.ctime(), file.ctime_nsec());
-    files.iter().map(|file| std::fs::metadata(file).ok().map(stamp)).collect()
+fn stamp(file: &Path) -> Stamp {
+    file.metadata().ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
 }

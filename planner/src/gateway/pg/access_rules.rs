@@ -1,10 +1,19 @@
 //! Who may connect from where, and how they prove who they are: rules in the form of PostgreSQL's `pg_hba.conf`. The
-//! first rule that fits a connection decides.
+//! first rule that fits a connection decides. A line that is not understood is an error, and is never skipped.
+
+mod fields;
+mod hosts;
+mod network;
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use meridian_client::cluster::reloaded::Reloaded;
+use tracing::warn;
+
+use self::fields::{Field, Line, Token};
+pub use self::hosts::HostName;
+use self::network::Network;
 
 /// Without a file: everybody on the same machine is trusted, all others need a password.
 const DEFAULT: &str = "\
@@ -35,28 +44,39 @@ enum Certificate {
     OfUser,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Rule {
     /// `hostssl` and `hostnossl`; `None`: either.
     tls: Option<bool>,
-    databases: Vec<String>,
-    users: Vec<String>,
+    databases: Vec<Databases>,
+    users: Vec<Users>,
     network: Network,
     method: Method,
     certificate: Certificate,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Network {
+#[derive(Debug)]
+enum Databases {
     All,
-    /// Address and bits that count.
-    Range(IpAddr, u32),
+    SameUser,
+    SameRole,
+    /// PostgreSQL's physical replication, which no connection here is.
+    Replication,
+    Named(String),
+}
+
+#[derive(Debug)]
+enum Users {
+    All,
+    MembersOf(String),
+    Named(String),
 }
 
 /// A connection that asks to come in.
 #[derive(Clone, Copy, Debug)]
 pub struct Visitor<'a> {
     pub address: IpAddr,
+    pub host_name: &'a HostName,
     pub is_encrypted: bool,
     /// The role that the client's verified certificate names.
     pub certified: Option<&'a str>,
@@ -75,60 +95,82 @@ impl AccessRules {
     /// The file cannot be read, or a line of it.
     pub fn load(file: Option<PathBuf>, trusts_loopback: bool) -> Result<Self, String> {
         let default = if trusts_loopback { DEFAULT } else { SECURE };
-        Reloaded::open(file.iter().cloned().collect(), move || file.as_deref().map_or_else(|| parse(default), read))
-            .map(Self)
+        let rules = Reloaded::watching(move |watched| match &file {
+            Some(file) => {
+                rules(&fields::read(file, watched, 0)?).map_err(|error| format!("{}: {error}", file.display()))
+            }
+            None => parse(default),
+        });
+        rules.map(Self)
     }
 
     /// `None`: no rule fits. `is_member` tells whether the user belongs to a group.
-    pub fn method(&self, visitor: Visitor, is_member: impl Fn(&str) -> bool) -> Option<Method> {
-        self.0.current().iter().find(|rule| rule.fits(visitor, &is_member)).map(|rule| rule.method_for(visitor))
+    pub async fn method(&self, visitor: Visitor<'_>, is_member: &(dyn Fn(&str) -> bool + Sync)) -> Option<Method> {
+        for rule in self.0.current().iter() {
+            if !rule.fits_login(visitor, is_member) {
+                continue;
+            }
+            let method = rule.method_for(visitor);
+            match rule.network.contains(visitor.address, visitor.host_name).await {
+                Ok(true) => return Some(method),
+                Ok(false) => {}
+                Err(error) => {
+                    warn!(address = %visitor.address, %error, "cannot tell whether an access rule applies");
+                    // A later rule may ask for less, unless this one asks for nothing.
+                    if method != Method::Trust {
+                        return Some(Method::Reject);
+                    }
+                }
+            }
+        }
+        None
     }
-}
-
-fn read(file: &Path) -> Result<Vec<Rule>, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    parse(&text).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn parse(text: &str) -> Result<Vec<Rule>, String> {
-    let mut rules = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
-        if !words.is_empty() {
-            rules.extend(rule(&words).map_err(|error| format!("line {number}: {error}"))?);
-        }
-    }
-    Ok(rules)
+    rules(&fields::split(text)?)
+}
+
+fn rules(lines: &[Line]) -> Result<Vec<Rule>, String> {
+    let of_line = |line: &Line| rule(&line.fields).map_err(|error| format!("line {}: {error}", line.number));
+    lines.iter().map(of_line).filter_map(Result::transpose).collect()
 }
 
 /// `None` for a connection type that does not exist here.
-fn rule(words: &[&str]) -> Result<Option<Rule>, String> {
-    let tls = match words[0] {
+fn rule(fields: &[Field]) -> Result<Option<Rule>, String> {
+    let tls = match single(fields.first(), "connection type")?.text.as_str() {
         "host" | "hostnogssenc" => None,
         "hostssl" => Some(true),
         "hostnossl" => Some(false),
         "local" | "hostgssenc" => return Ok(None),
         other => return Err(format!("unknown connection type \"{other}\"")),
     };
-    let [databases, users, address, rest @ ..] = &words[1..] else {
+    let [_, databases, users, rest @ ..] = fields else {
         return Err("a rule has a type, databases, users, an address and a method".to_owned());
     };
-    let (network, rest) = match rest {
-        // An address and a mask in two words.
-        [mask, rest @ ..] if mask.parse::<IpAddr>().is_ok() => (masked(address, mask)?, rest),
-        _ => (network(address)?, rest),
-    };
-    let (method, certificate) = proof(rest)?;
-    let names = |list: &str| list.split(',').map(|name| name.trim_matches('"').to_owned()).collect();
-    Ok(Some(Rule { tls, databases: names(databases), users: names(users), network, method, certificate }))
+    let databases = databases.iter().map(Databases::parse).collect::<Result<_, _>>()?;
+    let users = users.iter().map(Users::parse).collect::<Result<_, _>>()?;
+    let mut rest = rest.iter();
+    let network = Network::parse(single(rest.next(), "address")?, || single(rest.next(), "mask").ok())?;
+    let method = single(rest.next(), "method")?;
+    let options: Vec<&str> = rest.flatten().map(|option| option.text.as_str()).collect();
+    let (method, certificate) = proof(&method.text, &options)?;
+    Ok(Some(Rule { tls, databases, users, network, method, certificate }))
+}
+
+fn single<'a>(field: Option<&'a Field>, what: &str) -> Result<&'a Token, String> {
+    match field.map(Vec::as_slice) {
+        Some([token]) => Ok(token),
+        None | Some([]) => Err(format!("the {what} is missing")),
+        Some(_) => Err(format!("a rule has only one {what}")),
+    }
 }
 
 /// Reads the method and its options. An unknown option is an error, since it may have been meant as a restriction.
-fn proof(words: &[&str]) -> Result<(Method, Certificate), String> {
-    let (method, options) = words.split_first().ok_or("the method is missing")?;
-    let (method, certificate) = match *method {
+fn proof(method: &str, options: &[&str]) -> Result<(Method, Certificate), String> {
+    let (method, certificate) = match method {
         "trust" => (Method::Trust, Certificate::Ignored),
-        "scram-sha-256" | "md5" => (Method::Password, Certificate::Ignored),
+        "scram-sha-256" | "md5" | "password" => (Method::Password, Certificate::Ignored),
         "cert" => (Method::Trust, Certificate::OfUser),
         "cert-or-password" => (Method::Password, Certificate::Suffices),
         "reject" => (Method::Reject, Certificate::Ignored),
@@ -145,24 +187,34 @@ fn proof(words: &[&str]) -> Result<(Method, Certificate), String> {
     }
 }
 
-fn network(text: &str) -> Result<Network, String> {
-    if text == "all" {
-        return Ok(Network::All);
+impl Databases {
+    fn parse(token: &Token) -> Result<Self, String> {
+        Ok(match token.keyword() {
+            Some("all") => Self::All,
+            Some("sameuser") => Self::SameUser,
+            Some("samerole" | "samegroup") => Self::SameRole,
+            Some("replication") => Self::Replication,
+            _ => Self::Named(name(token)?),
+        })
     }
-    let wrong = || format!("\"{text}\" is no address; write 10.0.0.0/8, ::1/128 or all");
-    let (address, bits) = text.split_once('/').ok_or_else(wrong)?;
-    let address: IpAddr = address.parse().map_err(|_| wrong())?;
-    let bits = bits.parse().ok().filter(|bits| *bits <= if address.is_ipv4() { 32 } else { 128 }).ok_or_else(wrong)?;
-    Ok(Network::Range(address, bits))
 }
 
-fn masked(address: &str, mask: &str) -> Result<Network, String> {
-    let bits = match mask.parse() {
-        Ok(IpAddr::V4(mask)) => u32::from(mask).leading_ones(),
-        Ok(IpAddr::V6(mask)) => u128::from(mask).leading_ones(),
-        Err(_) => return Err(format!("\"{mask}\" is no mask")),
-    };
-    network(&format!("{address}/{bits}"))
+impl Users {
+    fn parse(token: &Token) -> Result<Self, String> {
+        Ok(match token.keyword() {
+            Some("all") => Self::All,
+            Some(word) if let Some(group) = word.strip_prefix('+') => Self::MembersOf(group.to_owned()),
+            _ => Self::Named(name(token)?),
+        })
+    }
+}
+
+/// A slash starts a regular expression from PostgreSQL 16 on. Taken for a name, it would reject nobody.
+fn name(token: &Token) -> Result<String, String> {
+    if token.text.starts_with('/') {
+        return Err(format!("the regular expression \"{}\" is not supported; list the names", token.text));
+    }
+    Ok(token.text.clone())
 }
 
 impl Rule {
@@ -176,48 +228,44 @@ impl Rule {
         }
     }
 
-    fn fits(&self, visitor: Visitor, is_member: &impl Fn(&str) -> bool) -> bool {
-        let is_database = |name: &String| match name.as_str() {
-            "all" => true,
-            "sameuser" => visitor.user == visitor.database,
-            name => name == visitor.database,
+    /// Checks all but the address, which may need a lookup.
+    fn fits_login(&self, visitor: Visitor, is_member: &dyn Fn(&str) -> bool) -> bool {
+        let is_database = |databases: &Databases| match databases {
+            Databases::All => true,
+            Databases::SameUser => visitor.user == visitor.database,
+            Databases::SameRole => is_member(visitor.database),
+            Databases::Replication => false,
+            Databases::Named(name) => name == visitor.database,
         };
-        let is_user = |name: &String| match name.strip_prefix('+') {
-            Some(group) => is_member(group),
-            None => name == "all" || name == visitor.user,
+        let is_user = |users: &Users| match users {
+            Users::All => true,
+            Users::MembersOf(group) => is_member(group),
+            Users::Named(name) => name == visitor.user,
         };
         self.tls.is_none_or(|tls| tls == visitor.is_encrypted)
-            && self.network.has(visitor.address)
             && self.databases.iter().any(is_database)
             && self.users.iter().any(is_user)
     }
 }
 
-impl Network {
-    fn has(self, address: IpAddr) -> bool {
-        let first = |bits: u32, all: u32, value: u128| if bits == 0 { 0 } else { value >> (all - bits) };
-        match (self, address) {
-            (Self::All, _) => true,
-            (Self::Range(IpAddr::V4(network), bits), IpAddr::V4(address)) => {
-                first(bits, 32, u32::from(network).into()) == first(bits, 32, u32::from(address).into())
-            }
-            (Self::Range(IpAddr::V6(network), bits), IpAddr::V6(address)) => {
-                first(bits, 128, network.into()) == first(bits, 128, address.into())
-            }
-            _ => false,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     fn method(rules: &'static str, address: &str, user: &str, is_encrypted: bool) -> Option<Method> {
         let rules = AccessRules(Reloaded::open(Vec::new(), move || parse(rules)).unwrap());
-        let visitor =
-            Visitor { address: address.parse().unwrap(), is_encrypted, certified: None, database: "meridian", user };
-        rules.method(visitor, |group| group == "staff" && user == "ann")
+        let host_name = &HostName::default();
+        let visitor = Visitor {
+            address: address.parse().unwrap(),
+            host_name,
+            is_encrypted,
+            certified: None,
+            database: "meridian",
+            user,
+        };
+        rules.method(visitor, &|group| group == "staff" && user == "ann").now_or_never().unwrap()
     }
 
     #[test]

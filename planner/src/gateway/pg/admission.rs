@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::access_rules::{AccessRules, Method, Visitor};
+use super::access_rules::{AccessRules, HostName, Method, Visitor};
 use super::failure::Ended;
 use super::throttle::Throttle;
 use super::tls::{Identity, Tls};
@@ -122,10 +122,17 @@ pub async fn authorize(
     database: &str,
 ) -> Result<Permit, Ended> {
     let (address, certified) = (peer.ip().to_canonical(), wire.tls().and_then(Tls::certified_role));
-    let visitor =
-        Visitor { address, is_encrypted: wire.tls().is_some(), certified: certified.as_deref(), database, user };
+    let host_name = &HostName::default();
+    let visitor = Visitor {
+        address,
+        host_name,
+        is_encrypted: wire.tls().is_some(),
+        certified: certified.as_deref(),
+        database,
+        user,
+    };
     let view = newest(&door.context.cluster).await.map_err(Ended::Fatal)?;
-    let login = Login::begin(&door.admission, &door.context, view, visitor);
+    let login = Login::begin(&door.admission, &door.context, view, visitor).await;
     let is_proven = match login.verifier() {
         Some(verifier) => sasl::login(wire, verifier, door.admission.throttle.pace(address)).await?,
         None => false,
@@ -144,7 +151,7 @@ pub(crate) struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    pub(crate) fn begin(
+    pub(crate) async fn begin(
         admission: &'a Admission,
         context: &'a GatewayContext,
         view: Arc<CatalogView>,
@@ -155,7 +162,7 @@ impl<'a> Login<'a> {
             let both = role_id(&view, group).ok().zip(role.as_ref());
             both.is_some_and(|(group, role)| Actor::of_role(&view, role).was_granted(group))
         };
-        let method = admission.rules.method(visitor, is_member);
+        let method = admission.rules.method(visitor, &is_member).await;
         Self { admission, context, visitor, view, role, method }
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::Door;
-use super::access_rules::Visitor;
+use super::access_rules::{HostName, Visitor};
 use super::admission::{Login, Permit, newest};
 use super::tls::{Identity, encryption};
 
@@ -24,6 +24,7 @@ use super::tls::{Identity, encryption};
 pub struct Peer {
     pub address: SocketAddr,
     pub encryption: Option<SessionEncryption>,
+    host_name: HostName,
     /// The last password that matched, with its verifier. Deriving the key again would cost each call milliseconds.
     proven: Mutex<Option<(Verifier, String)>>,
     /// The role whose login on this connection is in the audit log.
@@ -54,7 +55,13 @@ impl Destination {
 
 impl Peer {
     pub fn new(address: SocketAddr, tls: Option<&CommonState>) -> Self {
-        Self { address, encryption: tls.map(encryption), proven: Mutex::default(), audited: OnceLock::new() }
+        Self {
+            address,
+            encryption: tls.map(encryption),
+            host_name: HostName::default(),
+            proven: Mutex::default(),
+            audited: OnceLock::new(),
+        }
     }
 }
 
@@ -70,12 +77,13 @@ impl Door {
         let view = newest(&self.context.cluster).await?;
         let visitor = Visitor {
             address: peer.address.ip().to_canonical(),
+            host_name: &peer.host_name,
             is_encrypted: peer.encryption.is_some(),
             certified: peer.encryption.as_ref().and_then(|encryption| encryption.client_name.as_deref()),
             database: destination.name(&view),
             user,
         };
-        let login = Login::begin(&self.admission, &self.context, view, visitor);
+        let login = Login::begin(&self.admission, &self.context, view, visitor).await;
         let is_proven = match login.verifier() {
             Some(verifier) => self.prove(peer, verifier, password).await?,
             None => false,
