@@ -51,7 +51,8 @@ const SCHEMA: &[&str] = &[
     "GRANT SELECT ON readings TO reader",
     "CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN NEW.name := upper(NEW.name); RETURN NEW; END$$",
     "CREATE TRIGGER shout BEFORE INSERT ON fleet.devices FOR EACH ROW EXECUTE FUNCTION shout()",
-    "CREATE VIEW named AS SELECT name, count(*) FROM readings JOIN fleet.devices ON id = device GROUP BY 1",
+    "CREATE VIEW named WITH (security_barrier) AS
+     SELECT name, count(*) FROM readings JOIN fleet.devices ON id = device GROUP BY 1",
     "INSERT INTO fleet.devices (name, mood) SELECT 'd' || n, 'calm' FROM generate_series(1, 8) n",
     "INSERT INTO readings SELECT timestamptz '2026-01-01' + n * interval '1 minute', n % 8 + 1, n FROM generate_series(1, 4000) n",
     "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS
@@ -67,6 +68,7 @@ const STATE: &[&str] = &[
     "SELECT * FROM readings ORDER BY time",
     "SELECT * FROM fleet.devices ORDER BY mood, id",
     "SELECT * FROM named ORDER BY 1",
+    "SELECT reloptions FROM pg_class WHERE relname = 'named'",
     "SELECT * FROM daily ORDER BY 1, 2",
     "SELECT rolname, rolpassword FROM pg_authid ORDER BY 1",
     "SELECT obj_description('fleet.devices'::regclass), has_table_privilege('reader', 'readings', 'SELECT')",

@@ -4,7 +4,9 @@
 mod as_of;
 mod cluster_recovery;
 mod abandoned;
+mod access_rules;
 mod admin;
+mod audit;
 mod backup_commands;
 mod backups;
 mod bare_columns;
@@ -98,6 +100,7 @@ mod transactions;
 mod types;
 mod upgrades;
 mod uuid_times;
+mod view_security;
 mod whole_slots;
 mod wire_protocol;
 mod writers;

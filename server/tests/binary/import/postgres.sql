@@ -40,7 +40,7 @@ FROM generate_series('2024-01-01'::timestamptz, '2024-03-31 23:00', '1 hour') ti
 
 -- The older view needs the newer one.
 CREATE VIEW busiest AS SELECT 0::bigint AS readings;
-CREATE VIEW counts AS
+CREATE VIEW counts WITH (security_invoker = on, security_barrier) AS
 SELECT d."the name", count(*) AS readings FROM readings r JOIN "Plant's"."Devices" d ON d.id = r.device
 WHERE d."the name"::text IN ('roof', 'cellar') AND r.remark LIKE '%' GROUP BY 1;
 CREATE OR REPLACE VIEW busiest AS SELECT max(readings) AS readings FROM counts;

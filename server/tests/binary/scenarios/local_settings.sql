@@ -1,0 +1,37 @@
+-- Outside of BEGIN, a statement is the transaction that its settings belong to.
+SELECT set_config('app.tenant', 'a', true);
+SELECT current_setting('app.tenant') = '';
+--> t
+SELECT set_config('app.tenant', 'kept', false), set_config('lock_timeout', '5s', true);
+SELECT set_config('app.tenant', 'b', true);
+SELECT current_setting('app.tenant'), current_setting('lock_timeout');
+--> kept|0
+SELECT set_config('app.tenant', 'failed', false)::int;
+--> error 22P02
+CREATE TABLE t (a text PRIMARY KEY);
+INSERT INTO t VALUES (set_config('app.tenant', 'c', true));
+INSERT INTO t SELECT set_config('app.tenant', 'c', false);
+--> error 23505
+UPDATE t SET a = set_config('app.tenant', 'd', true);
+DO $$ BEGIN PERFORM set_config('app.tenant', 'e', true); END $$;
+SET LOCAL app.tenant = 'f';
+SHOW app.tenant;
+--> kept
+SET LOCAL ROLE pg_monitor;
+SELECT current_user = session_user, current_setting('is_superuser');
+--> t|on
+SET TRANSACTION READ ONLY;
+INSERT INTO t VALUES ('g');
+
+-- A parameter stays defined once it was set.
+BEGIN;
+SET LOCAL app.x = '1';
+COMMIT;
+BEGIN;
+SET app.y = '1';
+ROLLBACK;
+RESET app.tenant;
+SELECT current_setting('app.x') || current_setting('app.y') || current_setting('app.tenant') = '';
+--> t
+SELECT current_setting('app.never');
+--> error 42704
