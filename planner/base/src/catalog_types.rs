@@ -113,7 +113,12 @@ impl CatalogType {
     /// The catalog type that a cast names.
     pub fn of_cast(data_type: &ast::DataType) -> Option<Self> {
         let folded = |name: &ast::ObjectName| {
-            let name = name.to_string().to_ascii_lowercase();
+            let part = |part: &ast::ObjectNamePart| match part.as_ident() {
+                // Only its quotes tell `"char"` from `char`.
+                Some(word) if word.quote_style.is_some() && word.value != "char" => word.value.clone(),
+                _ => part.to_string().to_ascii_lowercase(),
+            };
+            let name = name.0.iter().map(part).collect::<Vec<_>>().join(".");
             name.strip_prefix("pg_catalog.").unwrap_or(&name).to_owned()
         };
         match data_type {

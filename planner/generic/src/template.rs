@@ -24,7 +24,7 @@ use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_syntax::trees::parse_client_query;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
@@ -111,7 +111,7 @@ impl Template {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
     pub fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let tree = parse_query_text(asked.fingerprint.text())?;
+        let tree = parse_client_query(asked.fingerprint.text())?;
         if asked.change.is_some_and(|change| *change.tree != *tree) {
             return Err(not_kept("a text that reads differently"));
         }

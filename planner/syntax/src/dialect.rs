@@ -6,12 +6,14 @@ use std::any::TypeId;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_planner_base::supervision::checkpoint;
-use meridian_proto::packed::Packed;
-use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, UnaryOperator, Value};
+use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TimezoneInfo, UnaryOperator, Value};
 use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
-use sqlparser::keywords::Keyword;
+use sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::ambiguous_words::{TextOrigin, begins_expression, column_named_as_type, is_bare_label, is_table_alias};
+use crate::keywords::keyword;
 
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
 /// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
@@ -21,6 +23,7 @@ const STEPS_MIN: usize = 50_000;
 #[derive(Debug)]
 pub(crate) struct Postgres {
     like: PostgreSqlDialect,
+    origin: TextOrigin,
     steps_left: AtomicUsize,
 }
 
@@ -28,7 +31,11 @@ impl Postgres {
     /// The dialect for a text of `tokens` tokens, which set its limit of steps.
     pub(crate) fn for_tokens(tokens: usize) -> Self {
         let steps = STEPS_MIN.max(tokens.saturating_mul(STEPS_PER_TOKEN));
-        Self { like: PostgreSqlDialect {}, steps_left: AtomicUsize::new(steps) }
+        Self { like: PostgreSqlDialect {}, origin: TextOrigin::Client, steps_left: AtomicUsize::new(steps) }
+    }
+
+    pub(crate) fn with_origin(self, origin: TextOrigin) -> Self {
+        Self { origin, ..self }
     }
 }
 
@@ -126,10 +133,6 @@ fn match_operator(parser: &Parser) -> Option<BinaryOperator> {
     })
 }
 
-fn keyword(token: &TokenWithSpan) -> Keyword {
-    if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
-}
-
 struct Between {
     is_negated: bool,
     is_symmetric: bool,
@@ -169,12 +172,17 @@ impl Dialect for Postgres {
         if is_values(parser) || is_compound_query(parser) {
             return Some(subquery(parser));
         }
+        if let Some(column) = column_named_as_type(parser, self.origin) {
+            return Some(Ok(column));
+        }
         interval_of_digits(parser).or_else(|| typed_literal(parser)).map(Ok).or_else(|| self.prefix_operator(parser))
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
         if is_isnull(parser) {
             Some(Ok(self.prec_value(Precedence::Is)))
+        } else if is_bare_label(parser, parser.index()) {
+            Some(Ok(self.prec_unknown()))
         } else if match_operator(parser).is_some() {
             Some(Ok(self.prec_value(Precedence::PgOther)))
         } else {
@@ -232,7 +240,12 @@ impl Dialect for Postgres {
 
     /// ON is reserved: it begins the ON CONFLICT of an INSERT whose SELECT has no FROM.
     fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        *keyword != Keyword::ON && self.like.is_column_alias(keyword, parser)
+        *keyword != Keyword::ON
+            && (self.like.is_column_alias(keyword, parser) || is_bare_label(parser, parser.index() - 1))
+    }
+
+    fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        is_table_alias(parser, self.origin).unwrap_or_else(|| !RESERVED_FOR_TABLE_ALIAS.contains(keyword))
     }
 
     /// The name of a named argument is a word, never an expression.
@@ -403,12 +416,15 @@ fn typed_literal(parser: &mut Parser) -> Option<Expr> {
         && matches!(parser.peek_nth_token_ref(2).token, Token::Word(_));
     let text = parser.peek_nth_token_ref(if is_qualified { 3 } else { 1 });
     let Token::SingleQuotedString(literal) = &text.token else { return None };
-    let is_built_in = |name: String| name == "name" || Packed::parse(&name).is_some();
-    if !is_qualified && name.keyword != Keyword::NoKeyword && !is_built_in(name.value.to_ascii_lowercase()) {
+    if begins_expression(name.keyword) || name.keyword == Keyword::SELECT {
         return None;
     }
     let expr = Box::new(Expr::Value(Value::SingleQuotedString(literal.clone()).with_span(text.span)));
-    let data_type = parser.parse_data_type().ok()?;
+    let data_type = parser.try_parse(|parser| parser.parse_data_type()).ok()?;
+    if !matches!(data_type, DataType::Custom(..) | DataType::Time(_, TimezoneInfo::Tz)) {
+        parser.prev_token();
+        return None;
+    }
     parser.advance_token();
     Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None })
 }

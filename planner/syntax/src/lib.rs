@@ -5,7 +5,9 @@
 
 pub mod walk;
 pub mod current_database;
+mod keywords;
 pub mod tokens;
+mod ambiguous_words;
 mod dialect;
 pub mod spellings;
 pub mod query_spellings;
@@ -14,6 +16,7 @@ pub mod fingerprint;
 pub mod name;
 pub mod types;
 pub mod output_names;
+mod foreign_clauses;
 pub mod trees;
 pub mod type_names;
 pub mod statement;

@@ -9,7 +9,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
-use sqlparser::parser::Parser;
+use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::procedure_call;
@@ -39,7 +39,7 @@ use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::offset_of;
 use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
-use crate::trees::{parse_query, parse_query_text, parse_sql, parser_error};
+use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
 
 /// Parses a text with any number of statements.
@@ -59,7 +59,8 @@ impl Query {
         if let Some(tree) = self.tree.get() {
             return Ok(Arc::clone(tree));
         }
-        let tree = interruptible(|| parse_query_text(self.fingerprint().map_or("", |fingerprint| fingerprint.text())))?;
+        let tree =
+            interruptible(|| parse_client_query(self.fingerprint().map_or("", |fingerprint| fingerprint.text())))?;
         Ok(Arc::clone(self.tree.get_or_init(|| tree)))
     }
 }
@@ -250,6 +251,12 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
     tokens.extend_from_slice(cursor.rest());
     let query = parse_query(cursor.text, &tokens)?;
+    // A query could go on with clauses, which a procedure would never see.
+    let mut rest = Cursor::new(cursor.text, cursor.rest());
+    rest.qualified()?;
+    rest.expect(&Token::LParen)?;
+    rest.up_to_close()?;
+    rest.expect_end()?;
     if let Some(code) = CodeStatement::of_call(&query) {
         return Ok(Statement::Code(code.into()));
     }
@@ -581,7 +588,11 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 return Err(SqlError::unsupported("two-phase commit is not supported"));
             }
             let name = cursor.identifier()?;
-            let declared = if cursor.eat(&Token::LParen) { parse_types(cursor)? } else { vec![] };
+            let declared = if cursor.eat(&Token::LParen) {
+                parse_list(cursor, |parser| parser.parse_data_type())?
+            } else {
+                vec![]
+            };
             let types = declared.iter().map(parameter_type).collect::<Result<_, _>>()?;
             cursor.expect_word("as")?;
             let statement = Box::new(match with_user_types(cursor, &declared) {
@@ -602,7 +613,8 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
         }
         "execute" => {
             let name = cursor.identifier()?;
-            let arguments = if cursor.eat(&Token::LParen) { parse_arguments(cursor)? } else { vec![] };
+            let arguments =
+                if cursor.eat(&Token::LParen) { parse_list(cursor, |parser| parser.parse_expr())? } else { vec![] };
             cursor.expect_end()?;
             Ok(Statement::Execute { name, arguments })
         }
@@ -615,11 +627,13 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     }
 }
 
-fn parse_types(cursor: &mut Cursor) -> Result<Vec<ast::DataType>, SqlError> {
+/// Parses a list up to its closing parenthesis.
+fn parse_list<T>(cursor: &mut Cursor, item: fn(&mut Parser) -> Result<T, ParserError>) -> Result<Vec<T>, SqlError> {
     let inner = cursor.up_to_close()?;
     let dialect = Postgres::for_tokens(inner.len());
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
-    parser.parse_comma_separated(Parser::parse_data_type).map_err(|error| parser_error(cursor.text, inner, &error))
+    let list = parser.parse_comma_separated(item).map_err(|error| parser_error(cursor.text, inner, &error))?;
+    inner.get(parser.index()).map_or(Ok(list), |rest| Err(syntax_error(cursor.text, Some(rest))))
 }
 
 fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
@@ -647,13 +661,6 @@ fn with_user_types(cursor: &Cursor, declared: &[ast::DataType]) -> Option<String
         }
     }
     (text.len() > end - start).then_some(text)
-}
-
-fn parse_arguments(cursor: &mut Cursor) -> Result<Vec<ast::Expr>, SqlError> {
-    let inner = cursor.up_to_close()?;
-    let dialect = Postgres::for_tokens(inner.len());
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
-    parser.parse_comma_separated(Parser::parse_expr).map_err(|error| parser_error(cursor.text, inner, &error))
 }
 
 fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -56,6 +56,7 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
         match words(&tokens, at) {
             [PRECEDING | FOLLOWING | ROW, Keyword::EXCLUDE, _] => exclusion_to_key(&mut tokens, at + 1),
             [BETWEEN | AND | Keyword::RANGE | Keyword::ROWS | Keyword::GROUPS, ..] => wrap_offset(&mut tokens, at + 1),
+            [Keyword::TABLESAMPLE, ..] if is(&tokens, at + 2, &Token::LParen) => end_sample(&mut tokens, at + 2),
             [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
             [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
@@ -66,6 +67,15 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
         at += 1;
     }
     tokens
+}
+
+/// Puts `WHERE true` between TABLESAMPLE and the query's OFFSET, which sqlparser would take for a part of the sample.
+fn end_sample(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    if let Some(close) = level_from(tokens, open + 1).pop()
+        && words(tokens, close + 1)[0] == Keyword::OFFSET
+    {
+        replace(tokens, close + 1..close + 1, ["WHERE", "TRUE"].map(Token::make_keyword));
+    }
 }
 
 /// Puts `t.*` into parentheses before a cast or IS. In a list sqlparser would end the item at the star.

@@ -11,6 +11,7 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use crate::dialect::Postgres;
+pub(crate) use crate::keywords::keyword;
 use crate::walk::WalkMut;
 
 /// The table hint that stands for ONLY, which sqlparser does not know.
@@ -67,18 +68,6 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             }
             [Keyword::ON, Keyword::CONFLICT, _] if is(&tokens, at + 2, &Token::LParen) => {
                 quote_conflict_target(&mut tokens, at + 2)
-            }
-            // sqlparser would read a first column of this name as another dialect's limit.
-            [Keyword::TOP, ..] => {
-                if let Token::Word(word) = &mut tokens[at].token {
-                    word.keyword = Keyword::NoKeyword;
-                }
-            }
-            // The same for a table of these names, as another dialect's folder.
-            [Keyword::INSERT, Keyword::INTO, Keyword::LOCAL | Keyword::DIRECTORY] => {
-                if let Token::Word(word) = &mut tokens[at + 2].token {
-                    word.keyword = Keyword::NoKeyword;
-                }
             }
             // In CREATE INDEX. Without inheritance, ONLY has no effect.
             [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
@@ -343,13 +332,6 @@ fn quoted(tokens: &[TokenWithSpan], quote: char) -> Token {
         other => other.to_string(),
     };
     Token::make_word(&tokens.iter().map(text).collect::<Vec<_>>().join(" "), Some(quote))
-}
-
-pub(crate) fn keyword(token: &TokenWithSpan) -> Keyword {
-    match &token.token {
-        Token::Word(word) => word.keyword,
-        _ => Keyword::NoKeyword,
-    }
 }
 
 pub(crate) fn is(tokens: &[TokenWithSpan], at: usize, wanted: &Token) -> bool {

@@ -2,6 +2,7 @@
 //! form. Errors name a token's position in the text.
 
 use crate::current_database::check_database;
+use crate::keywords::demote_keywords;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, checkpoint_before};
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
@@ -61,6 +62,7 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         tokens = tokens.into_iter().flat_map(apart).collect();
     }
     check_depth(&tokens)?;
+    demote_keywords(&mut tokens);
     // The tokens are copied for each statement, and twice for the parser.
     checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)

@@ -9,8 +9,10 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
+use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
+use crate::foreign_clauses::check_clauses;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
@@ -21,20 +23,30 @@ const RECURSION_MAX: usize = 100;
 
 /// Parses the tokens of a single query.
 pub(crate) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
-    match parse_sql(text, tokens)? {
+    query_from(TextOrigin::Client, text, tokens)
+}
+
+/// Parses a query that Meridian has printed. A stored view keeps the clauses that an earlier release accepted.
+pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
+    query_from(TextOrigin::Printed, text, &tokenize(text)?)
+}
+
+/// Parses a query as a client or the author of a routine has written it.
+pub fn parse_client_query(text: &str) -> Result<Arc<ast::Query>, SqlError> {
+    parse_query(text, &tokenize(text)?)
+}
+
+fn query_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
+    match statement_from(origin, text, tokens)? {
         ast::Statement::Query(query) => Ok(query.into()),
         _ => Err(syntax_error(text, tokens.first())),
     }
 }
 
-pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
-    parse_query(text, &tokenize(text)?)
-}
-
 /// Parses one expression, such as a column's DEFAULT.
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     let tokens = tokenize(text)?;
-    let dialect = Postgres::for_tokens(tokens.len());
+    let dialect = Postgres::for_tokens(tokens.len()).with_origin(TextOrigin::Printed);
     let mut parser =
         Parser::new(&dialect).with_tokens_with_locations(respelled_queries(respelled(with_selects(&tokens))));
     let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
@@ -46,16 +58,32 @@ pub(crate) fn bare_text(expr: &ast::Expr) -> String {
     if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
 }
 
+/// Whether a call has DISTINCT, ORDER BY, FILTER, OVER or another clause of aggregates and window functions.
+pub fn has_aggregate_clause(call: &ast::Function) -> bool {
+    let has_inner = matches!(&call.args, ast::FunctionArguments::List(list)
+        if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) || !list.clauses.is_empty());
+    has_inner || call.filter.is_some() || call.over.is_some() || !call.within_group.is_empty()
+}
+
 pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
-    let dialect = Postgres::for_tokens(tokens.len());
-    let mut parser = Parser::new(&dialect)
-        .with_recursion_limit(RECURSION_MAX)
-        .with_tokens_with_locations(respelled_queries(respelled(with_selects(tokens))));
+    statement_from(TextOrigin::Client, text, tokens)
+}
+
+fn statement_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
+    let dialect = Postgres::for_tokens(tokens.len()).with_origin(origin);
+    let mut spelt = respelled_queries(respelled(with_selects(tokens)));
+    if origin == TextOrigin::Client {
+        fold_join_words(&mut spelt);
+    }
+    let mut parser = Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(spelt);
     let mut statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let token = tokens.iter().find(|token| token.span == next.span);
         return Err(error_at(text, tokens, token.unwrap_or(&next)));
+    }
+    if origin == TextOrigin::Client {
+        check_clauses(&statement, tokens)?;
     }
     restore_wildcards(&mut statement, tokens);
     written_databases(&statement, tokens).iter().try_for_each(|database| check_database(database))?;
@@ -127,6 +155,63 @@ fn location_in(message: &str) -> Option<Location> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_keyword_that_postgresql_does_not_reserve_is_a_name() {
+        const STATEMENTS: [&str; 12] = [
+            "SELECT @, @ - 1, (@), f(@), @ x, @ \"x\", a[@:@], @.@, NOT @, @ FROM t WHERE @ IN (@) AND @ IS NULL",
+            "SELECT rank() OVER (PARTITION BY @ ORDER BY @ ROWS 1 PRECEDING) FROM t GROUP BY @ ORDER BY @ DESC, @ LIMIT 1",
+            "SELECT 1 FROM t @, (SELECT 1) @ (a), f() @ JOIN u @ ON true, t @ LEFT JOIN u @ USING (@), t @ WHERE true",
+            "WITH x AS (SELECT 1), @ (@) AS (SELECT 1) SELECT @.* FROM @, @.@, (@ JOIN @ ON true)",
+            "INSERT INTO @ AS @ (@) VALUES (1) RETURNING @",
+            "UPDATE @ SET @ = @ WHERE @",
+            "DELETE FROM @ @ USING u @ RETURNING @",
+            "MERGE INTO @ @ USING @ @ ON @ WHEN MATCHED THEN UPDATE SET @ = @",
+            "CREATE TABLE @ (@ int CHECK (@ > 0), CONSTRAINT @ UNIQUE (@))",
+            "CREATE INDEX @ ON @ (@, @ DESC)",
+            "ALTER TABLE @ ADD @ int, ALTER @ SET NOT NULL, DROP @ CASCADE",
+            "TRUNCATE @",
+        ];
+        let categories = include_str!("../../catalog/src/system/keywords.txt");
+        let tree = |template: &str, name: &str| {
+            let text = template.replace('@', name);
+            let tree = format!("{:?}", parse_sql(&text, &tokenize(&text).unwrap()));
+            // The name `interval` gets quotes.
+            tree.replace("Some('\"')", "None")
+        };
+        let mut wrong = Vec::new();
+        for word in sqlparser::keywords::ALL_KEYWORDS.iter().map(|word| word.to_lowercase()) {
+            let category = categories.split_whitespace().find_map(|entry| entry.strip_prefix(&word)?.strip_prefix(':'));
+            if word.contains('-') || category.is_some_and(|category| category.starts_with(['R', 'T'])) {
+                continue;
+            }
+            let label = category.is_none_or(|category| !category.ends_with('!')).then_some("SELECT 1 @, f(x) @ FROM t");
+            // A name of the same length gives the same spans.
+            let plain = "q".repeat(word.len());
+            for template in STATEMENTS.into_iter().chain(label) {
+                let expected = tree(template, &plain).replace(&plain, &word);
+                assert!(expected.starts_with("Ok"), "{expected}");
+                wrong.extend((tree(template, &word) != expected).then(|| template.replace('@', &word)));
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+
+    #[test]
+    fn stored_queries_keep_their_meaning() {
+        let alias_of = |query: Arc<ast::Query>| match &query.body.as_select().unwrap().from[0].relation {
+            ast::TableFactor::Table { alias, .. } => alias.as_ref().map(|alias| alias.name.value.clone()),
+            other => panic!("{other}"),
+        };
+        let text = "SELECT id FROM t ANTI JOIN u USING(id)";
+        assert_eq!(alias_of(parse_query_text(text).unwrap()), None);
+        let printed = parse_client_query(text).unwrap().to_string();
+        assert_eq!(alias_of(parse_query_text(&printed).unwrap()).as_deref(), Some("anti"));
+        for stored in ["SELECT INTERVAL span FROM t", "SELECT 1 FROM t WITH (UPDLOCK) LIMIT 1 FETCH FIRST 1 ROWS ONLY"]
+        {
+            assert_eq!(parse_query_text(stored).unwrap().to_string(), stored);
+        }
+    }
 
     #[test]
     fn postgresqls_spellings_are_read_and_survive_printing() {

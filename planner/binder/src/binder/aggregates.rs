@@ -1,6 +1,7 @@
 //! Calls with the clauses of aggregates. An aggregate belongs to the innermost query whose columns it reads.
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::trees::has_aggregate_clause;
 use meridian_proto::sqlstate::{GROUPING_ERROR, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 
@@ -27,6 +28,9 @@ struct Clauses<'a> {
 impl Binder<'_> {
     pub(super) fn function(&mut self, written: &ast::Function) -> Result<Expr> {
         if let Some(value) = self.keyword_call(written)? {
+            if has_aggregate_clause(written) && !self.is_in_view() {
+                return Err(syntax(format!("syntax error in {written}")));
+            }
             return Ok(value);
         }
         if let Some(value) = self.hypothetical(written)? {
@@ -60,6 +64,11 @@ impl Binder<'_> {
         let value = self.call(&written.name, arguments)?;
         let Node::Call(call) = &value.node else { return Ok((value, None)) };
         check_clauses(written, &clauses, call)?;
+        let is_window_function = call.function.kind == Kind::Window && written.over.is_some();
+        if is_window_function && (clauses.is_distinct || written.filter.is_some()) && !self.is_in_view() {
+            let message = "DISTINCT and FILTER are not implemented for non-aggregate window functions";
+            return Err(SqlError::unsupported(message));
+        }
         if matches!(call.function.kind, Kind::Scalar | Kind::Procedure) {
             return Ok((value, None));
         }

@@ -51,6 +51,9 @@ impl Binder<'_> {
                 "WITH, ORDER BY and LIMIT of a recursive query's UNION are not supported",
             ));
         }
+        if !matches!(set_quantifier, SetQuantifier::None | SetQuantifier::All | SetQuantifier::Distinct) {
+            return Err(SqlError::unsupported("BY NAME in a recursive query's UNION is not supported"));
+        }
         let mut first = self.open_body(left)?;
         self.settle(&mut first, &|_| None)?;
         let columns = columns_of(written, &first, true)?;

@@ -153,6 +153,11 @@ impl Binder<'_> {
         Ok(self.keep_view(key, Arc::new(query.map_err(SqlError::without_place)?)))
     }
 
+    /// Whether a stored view is being bound. It may have clauses that an earlier release accepted and ignored.
+    pub(super) fn is_in_view(&self) -> bool {
+        self.views.values().any(Option::is_none)
+    }
+
     fn keep_view(&mut self, key: (Option<String>, String), query: Arc<Query>) -> Arc<Query> {
         self.views.insert(key, Some(Arc::clone(&query)));
         query

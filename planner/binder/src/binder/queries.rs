@@ -30,9 +30,6 @@ impl Binder<'_> {
 
     /// Binds a query whose literals may still get their types from its reader.
     pub(super) fn open_query(&mut self, written: &ast::Query, clause: Clause) -> Result<Query> {
-        if written.for_clause.is_some() || written.settings.is_some() || !written.pipe_operators.is_empty() {
-            return Err(foreign_syntax(written));
-        }
         self.body(&written.body, Clauses::of(written), clause)
     }
 

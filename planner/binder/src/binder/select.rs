@@ -16,7 +16,9 @@ use crate::types::Field;
 impl Binder<'_> {
     /// `clause` is the one that the select list stands for.
     pub(super) fn select(&mut self, select: &ast::Select, clause: Clause) -> Result<()> {
-        check_clauses(select)?;
+        if select.into.is_some() {
+            return Err(SqlError::unsupported("SELECT ... INTO in this place is not supported"));
+        }
         self.from(&select.from)?;
         self.name_windows(&select.named_window)?;
         self.level().clause = clause;
@@ -92,22 +94,5 @@ impl Binder<'_> {
         self.level().query.from = Some(From::Relation(relation));
         self.columns_of((0, 0)).into_iter().for_each(|(name, value)| self.add_target(name, value));
         Ok(())
-    }
-}
-
-fn check_clauses(select: &ast::Select) -> Result<()> {
-    let foreign = [
-        (select.top.is_some(), "TOP"),
-        (select.into.is_some(), "SELECT ... INTO in this place"),
-        (select.exclude.is_some(), "EXCLUDE"),
-        (select.prewhere.is_some(), "PREWHERE"),
-        (!select.lateral_views.is_empty(), "LATERAL VIEW"),
-        (!select.connect_by.is_empty(), "CONNECT BY"),
-        (!select.cluster_by.is_empty(), "CLUSTER BY"),
-        (!select.sort_by.is_empty(), "SORT BY"),
-    ];
-    match foreign.iter().find(|(is_there, _)| *is_there) {
-        Some((_, clause)) => Err(SqlError::unsupported(format!("{clause} is not supported"))),
-        None => Ok(()),
     }
 }

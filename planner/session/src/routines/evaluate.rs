@@ -31,7 +31,7 @@ use meridian_planner_syntax::routines::literal;
 use meridian_planner_syntax::routines::program::{OnConflict, Source, Sql};
 use meridian_planner_syntax::routines::template::{Placeholder, Scope, Usage, placeholders_of};
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_syntax::trees::parse_client_query;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::sqlstate::{
@@ -297,7 +297,7 @@ impl Session {
 
     /// `None` for an invalid expression, too. The query that runs instead reports the error.
     fn compile(&self, text: &str, inputs: &[Datum]) -> Option<Compiled> {
-        let query = interruptible(|| parse_query_text(text)).ok()?;
+        let query = interruptible(|| parse_client_query(text)).ok()?;
         let [item] = query.body.as_select()?.projection.as_slice() else { return None };
         let (ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. }) = item else {
             return None;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::update_delete::parameter_number;
-use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
+use meridian_planner_syntax::trees::{parse_client_query, parse_expression};
 use meridian_planner_syntax::walk::visit_expressions_mut;
 use sqlparser::ast::{self, Expr, SelectItem, SetExpr};
 
@@ -47,7 +47,7 @@ impl Session {
 /// A call with parameters, and the query for their values; `None` for a query that can run as it is.
 fn call_and_arguments(text: &str) -> Option<(Expr, String)> {
     takes_constants(text.split_once('(')?.0).then_some(())?;
-    let mut query = Arc::unwrap_or_clone(parse_query_text(text).ok()?);
+    let mut query = Arc::unwrap_or_clone(parse_client_query(text).ok()?);
     let SetExpr::Select(select) = query.body.as_mut() else { return None };
     let [SelectItem::UnnamedExpr(mut call)] = <[_; 1]>::try_from(std::mem::take(&mut select.projection)).ok()? else {
         return None;

@@ -12,7 +12,7 @@ use sqlparser::tokenizer::Token;
 use crate::name::Name;
 use crate::statement::{CopyFrom, CopyTo, Statement};
 use crate::tokens::{Cursor, slice};
-use crate::trees::{parse_query, parse_query_text};
+use crate::trees::{parse_client_query, parse_query};
 
 /// Reads a statement after the word COPY.
 pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -42,7 +42,7 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
     let table = schema.iter().chain([&name]).map(quote).collect::<Vec<_>>().join(".");
     let text = format!("SELECT {} FROM {table}", if list.is_empty() { "*" } else { &list });
-    Ok(Statement::CopyTo(CopyTo { query: parse_query_text(&text)?, options }.into()))
+    Ok(Statement::CopyTo(CopyTo { query: parse_client_query(&text)?, options }.into()))
 }
 
 fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {
@@ -63,7 +63,7 @@ fn parse_condition(cursor: &mut Cursor) -> Result<Option<Arc<ast::Expr>>, SqlErr
     }
     // Parsed as the condition of a query in parentheses, so that no further clause may follow.
     let (Some(first), Some(last)) = (cursor.rest().first(), cursor.rest().last()) else { return Err(cursor.error()) };
-    let query = parse_query_text(&format!("SELECT 1 WHERE ({})", slice(cursor.text, first, last)))?;
+    let query = parse_client_query(&format!("SELECT 1 WHERE ({})", slice(cursor.text, first, last)))?;
     cursor.skip(cursor.rest().len());
     match query.body.as_ref() {
         ast::SetExpr::Select(select) => Ok(select.selection.clone().map(Arc::new)),

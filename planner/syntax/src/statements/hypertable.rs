@@ -17,6 +17,7 @@ use sqlparser::ast::{
 use super::constraints::columns_in;
 use crate::name::Name;
 use crate::statement::{ChunkInterval, ComputedCall, HypertableCall, Partitioning, SpaceCall, Statement};
+use crate::trees::has_aggregate_clause;
 
 const CLASSIC: [&str; 17] = [
     "relation",
@@ -56,6 +57,9 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
         "set_number_partitions" => "set_number_partitions",
         _ => return None,
     };
+    if has_aggregate_clause(&function) || query.fetch.is_some() || query.body.as_select()?.having.is_some() {
+        return None;
+    }
     let FunctionArguments::List(list) = function.args else { return None };
     let mut computed = Vec::new();
     visit_computed(&mut list.args.clone(), &mut |expr| {
