@@ -10,6 +10,7 @@ mod cte_schemas;
 pub mod first_rows;
 mod merge_sorted;
 pub mod push_down;
+mod hidden_order;
 mod needs;
 mod slot_keys;
 pub mod series_joins;
@@ -26,6 +27,8 @@ pub fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn 
 
 /// Applies the rules that depend on the operators within fragments.
 pub fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    // Merging also sorts results that have no ORDER BY, and that order need not be kept.
+    let has_hidden_order = hidden_order::has_hidden_order(&plan);
     let plan = merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?;
-    window_order::restore(whole_slots::finish_on_shards(plan)?)
+    window_order::restore(whole_slots::finish_on_shards(plan, has_hidden_order)?)
 }

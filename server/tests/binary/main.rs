@@ -44,6 +44,7 @@ mod function_errors;
 mod gapfill;
 mod import;
 mod hangs;
+mod hidden_order;
 mod hypertables;
 mod indexes;
 mod jobs;

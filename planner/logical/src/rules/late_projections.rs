@@ -1,5 +1,5 @@
 //! DataFusion moves a narrow projection below a filter, also one that computes. `SELECT id, a / b FROM t WHERE id = 2`
-//! would then divide in the rows that WHERE removes.
+//! would then divide in the rows that WHERE removes. It also moves projections that drop sort keys into joins.
 
 use std::sync::Arc;
 
@@ -20,4 +20,17 @@ fn filters_above_computations(plan: &Arc<dyn ExecutionPlan>, filters: usize) -> 
     let below = filters + usize::from(plan.is::<FilterExec>());
     let of_inputs = || plan.children().into_iter().map(|input| filters_above_computations(input, below)).sum::<usize>();
     filters * computed + meridian_planner_binder::deeper(of_inputs)
+}
+
+/// Whether a rule has dropped the sort keys of a join whose order may be that of the result. A join that changes its
+/// method while it runs keeps only the order that it reports.
+pub(crate) fn hides_join_order(before: &Arc<dyn ExecutionPlan>, after: &Arc<dyn ExecutionPlan>) -> bool {
+    !Arc::ptr_eq(before, after) && sort_keys_of_joins(after) < sort_keys_of_joins(before)
+}
+
+fn sort_keys_of_joins(plan: &Arc<dyn ExecutionPlan>) -> usize {
+    let (inputs, properties) = (plan.children(), plan.properties());
+    let is_serial_join = inputs.len() == 2 && properties.output_partitioning().partition_count() == 1;
+    let own = properties.output_ordering().filter(|_| is_serial_join).map_or(0, |order| order.len());
+    own + meridian_planner_binder::deeper(|| inputs.into_iter().map(sort_keys_of_joins).sum::<usize>())
 }

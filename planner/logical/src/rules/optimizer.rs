@@ -24,7 +24,7 @@ use super::bare_columns::BareColumns;
 use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
-use super::late_projections::computes_earlier;
+use super::late_projections::{computes_earlier, hides_join_order};
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
@@ -123,7 +123,8 @@ impl Checked<PhysicalRule> {
             return Ok(plan);
         }
         let optimized = optimize(Arc::clone(&plan))?;
-        Ok(if rule.is::<ProjectionPushdown>() && computes_earlier(&plan, &optimized) { plan } else { optimized })
+        let is_too_early = || computes_earlier(&plan, &optimized) || hides_join_order(&plan, &optimized);
+        Ok(if rule.is::<ProjectionPushdown>() && is_too_early() { plan } else { optimized })
     }
 }
 

@@ -18,6 +18,7 @@ use meridian_fragment::{BucketAggregateExec, ChunkScanExec, EachSlotExec, Series
 use meridian_fragment::{check_allowed, decode, encode, is_window};
 use tracing::debug;
 
+use super::hidden_order::{hides_order, with_separate_projection};
 use super::needs::{Needs, ignores_order};
 use super::push_down::{TOP_ROWS_MAX, for_shards};
 use super::slot_keys::{has_space_keys, in_order, over, space_of};
@@ -27,19 +28,24 @@ use crate::remote_scan::RemoteScanExec;
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// Must run after the rules that let shards stop early, whose plans it leaves alone.
-pub(super) fn finish_on_shards(plan: Plan) -> Result<Plan> {
+pub(super) fn finish_on_shards(plan: Plan, has_hidden_order: bool) -> Result<Plan> {
     let needs = Needs::of_result(&plan);
-    rewrite(plan, needs).data()
+    rewrite(plan, needs, has_hidden_order).data()
 }
 
-fn rewrite(plan: Plan, needs: Needs) -> Result<Transformed<Plan>> {
-    match on_shards(&plan, needs) {
-        Ok(Some(moved)) => return needs.restore(&plan, moved).map(Transformed::yes),
-        Ok(None) => {}
-        Err(error) => debug!(%error, operator = plan.name(), "slots are finished at the gateway"),
+fn rewrite(plan: Plan, needs: Needs, has_hidden_order: bool) -> Result<Transformed<Plan>> {
+    if !(has_hidden_order && needs.order && hides_order(&plan)) {
+        match on_shards(&plan, needs) {
+            Ok(Some(moved)) => return needs.restore(&plan, moved).map(Transformed::yes),
+            Ok(None) => {}
+            Err(error) => debug!(%error, operator = plan.name(), "slots are finished at the gateway"),
+        }
+    } else if let Some(separate) = with_separate_projection(&plan)? {
+        let moved = rewrite(separate, needs, has_hidden_order)?;
+        return Ok(if moved.transformed { moved } else { Transformed::no(plan) });
     }
     let needs = needs.below(&plan);
-    plan.map_children(|child| rewrite(child, needs))
+    plan.map_children(|child| rewrite(child, needs, has_hidden_order))
 }
 
 /// A part of a plan as a fragment that is right for each slot by itself.
