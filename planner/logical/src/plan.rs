@@ -34,6 +34,7 @@ use crate::rules::effects::{blocking, obey_conditions};
 use crate::rules::guards::{guard, guard_plan};
 use crate::rules::lateral_sets::LateralSets;
 use crate::rules::long_lists::{halve_long_lists, without_long_lists};
+use crate::rules::nested_cases::{split_cases, split_cases_of_plan};
 use crate::rules::null_keys::with_null_keys;
 use crate::rules::subqueries::SingleRows;
 
@@ -196,6 +197,7 @@ impl<'a> Planning<'a> {
         let plan = interruptible(|| Ok(without_long_lists(planned.plan, optimize)?))?;
         check_casts(&plan)?;
         let plan = halve_long_lists(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)?;
+        let plan = interruptible(|| Ok(split_cases_of_plan(plan, self.base)?))?;
         Ok(if planned.has_awaited_calls { obey_conditions(plan)? } else { plan })
     }
 
@@ -223,7 +225,7 @@ impl<'a> Planning<'a> {
     /// Compiles an expression of [`Self::value`].
     pub fn compile(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
         let expr = simplified(self.base, blocking(expr)?, schema)?;
-        Ok(self.base.create_physical_expr(guard(expr, schema)?.data, schema)?)
+        Ok(self.base.create_physical_expr(split_cases(guard(expr, schema)?.data, schema, self.base)?, schema)?)
     }
 
     /// The value of an expression without columns; `None` if it may differ each time.

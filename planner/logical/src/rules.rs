@@ -6,6 +6,7 @@ pub(crate) mod effects;
 mod bare_columns;
 pub(crate) mod guards;
 pub(crate) mod barrier;
+pub(crate) mod nested_cases;
 pub(crate) mod sorted_inputs;
 pub(crate) mod decorrelate;
 pub(crate) mod dependencies;

@@ -8,10 +8,14 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::{cast, take};
-use arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
-use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+};
 use datafusion::physical_expr::PhysicalExpr;
+use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -126,4 +130,40 @@ impl ScalarUDFImpl for Closure {
         }
         Ok(ColumnarValue::Array(result))
     }
+}
+
+/// An argument of a closure, with its type.
+pub(crate) type ClosureInput = (Expr, DataType);
+
+/// Replaces everything that comes from outside of an expression by a column, and adds it to `inputs`.
+pub(crate) fn capture_inputs(
+    body: Expr,
+    inputs: &mut Vec<ClosureInput>,
+    type_of: &dyn Fn(&Column) -> Result<DataType>,
+) -> Result<Expr> {
+    let replaced = body.transform_down(|expr| {
+        let data_type = match &expr {
+            Expr::Column(column) => type_of(column)?,
+            Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => DataType::Boolean,
+            Expr::OuterReferenceColumn(..) | Expr::Placeholder(_) | Expr::ScalarSubquery(_) => {
+                expr.get_type(&DFSchema::empty())?
+            }
+            _ => return Ok(Transformed::no(expr)),
+        };
+        let place = inputs.iter().position(|(input, _)| *input == expr).unwrap_or(inputs.len());
+        inputs.extend((place == inputs.len()).then_some((expr, data_type)));
+        Ok(Transformed::new(Expr::Column(Column::new_unqualified(input_name(place))), true, TreeNodeRecursion::Jump))
+    });
+    replaced.data()
+}
+
+/// The columns that a result of [`capture_inputs`] reads.
+pub(crate) fn input_schema(inputs: &[ClosureInput]) -> SchemaRef {
+    let field =
+        |(place, (_, data_type)): (usize, &ClosureInput)| Field::new(input_name(place), data_type.clone(), true);
+    Arc::new(Schema::new(inputs.iter().enumerate().map(field).collect::<Vec<_>>()))
+}
+
+fn input_name(place: usize) -> String {
+    format!("input{place}")
 }

@@ -1,12 +1,12 @@
 //! CASE, COALESCE, GREATEST, LEAST and NULLIF.
 
-use datafusion::logical_expr::expr::Case;
-use datafusion::logical_expr::{Expr, Operator};
+use datafusion::logical_expr::Operator;
 use meridian_planner_binder::tree::{self, Choice};
 use meridian_planner_binder::types::Type;
 
 use super::calls::pair;
 use super::keys::Use;
+use super::value::flat_case;
 use super::{Lowering, Result, Value, lost};
 
 impl Lowering<'_> {
@@ -19,10 +19,10 @@ impl Lowering<'_> {
         }
         let results = self.values(case.branches.iter().map(|(_, then)| then).chain(&case.otherwise))?;
         let mut results = self.align(results)?;
-        let otherwise = results.pop_if(|_| case.otherwise.is_some()).map(|value| Box::new(value.expr));
+        let otherwise = results.pop_if(|_| case.otherwise.is_some()).map(|value| value.expr);
         let data_type = results[0].data_type.clone();
         let branches = whens.into_iter().zip(results).map(|(when, then)| (Box::new(when.expr), Box::new(then.expr)));
-        Ok(Value::new(Expr::Case(Case::new(operand, branches.collect(), otherwise)), data_type))
+        Ok(Value::new(flat_case(operand, branches.collect(), otherwise), data_type))
     }
 
     pub(super) fn choice(&mut self, choice: Choice, arguments: &[tree::Expr], of: &Type) -> Result<Value> {

@@ -82,8 +82,8 @@ impl Value {
 
     /// `CASE WHEN condition THEN self ELSE otherwise END`
     pub(super) fn when(self, condition: Expr, otherwise: Option<Self>) -> Self {
-        let (branch, otherwise) = ((Box::new(condition), Box::new(self.expr)), otherwise.map(|of| Box::new(of.expr)));
-        Self::new(Expr::Case(Case::new(None, vec![branch], otherwise)), self.data_type)
+        let branch = (Box::new(condition), Box::new(self.expr));
+        Self::new(flat_case(None, vec![branch], otherwise.map(|value| value.expr)), self.data_type)
     }
 }
 
@@ -129,6 +129,22 @@ impl<'a> From<&'a types::Field> for Typed<'a> {
     fn from(field: &'a types::Field) -> Self {
         Self { of: &field.of, typmod: field.typmod }
     }
+}
+
+/// A CASE that takes over the branches of a CASE in its ELSE, since DataFusion pays dearly for each level.
+pub(super) fn flat_case(
+    operand: Option<Box<Expr>>,
+    mut branches: Vec<(Box<Expr>, Box<Expr>)>,
+    otherwise: Option<Expr>,
+) -> Expr {
+    let otherwise = match otherwise {
+        Some(Expr::Case(Case { expr: None, when_then_expr, else_expr })) if operand.is_none() => {
+            branches.extend(when_then_expr);
+            else_expr
+        }
+        other => other.map(Box::new),
+    };
+    Expr::Case(Case::new(operand, branches, otherwise))
 }
 
 /// Joins conditions in their order. A long list becomes a balanced tree, since DataFusion recurses over it.
