@@ -150,6 +150,9 @@ impl AggregateUDFImpl for OrderedSet {
     }
 }
 
+/// Size up to which a part of a group's values takes in later ones. Each part has some 200 bytes of overhead.
+const PART_BYTES_MIN: usize = 2 << 10;
+
 #[derive(Debug)]
 struct Gathered {
     kind: Kind,
@@ -164,10 +167,11 @@ struct Gathered {
 
 impl Gathered {
     fn gather(&mut self, values: &ArrayRef) -> Result<()> {
-        // `filter` copies the values, so that a few rows do not keep their whole batch in memory.
         let values = filter(values, &is_not_null(values)?)?;
         if !values.is_empty() {
-            self.values.push(values);
+            // The values may be a slice, which holds its whole batch in memory. `concat` of two arrays copies them.
+            let last = self.values.pop_if(|last| last.get_buffer_memory_size() < PART_BYTES_MIN);
+            self.values.push(concat(&[&last.unwrap_or_else(|| values.slice(0, 0)), &values])?);
         }
         Ok(())
     }
@@ -369,6 +373,16 @@ mod tests {
         assert_eq!(gathered(Kind::Mode, false, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(2.0));
         assert_eq!(gathered(Kind::Mode, true, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(3.0));
         assert!(gathered(Kind::Mode, false, &[], None).is_null());
+    }
+
+    #[test]
+    fn a_group_holds_only_its_own_rows_of_a_batch() {
+        let batch: ArrayRef = Arc::new(Float64Array::from_iter_values((0..8192).map(f64::from)));
+        let (kind, value_type, fraction) = (Kind::Continuous, DataType::Float64, Some(ScalarValue::from(0.5)));
+        let mut set = Gathered { kind, is_json: false, is_descending: false, value_type, values: Vec::new(), fraction };
+        (0..=1000).for_each(|row| set.update_batch(&[batch.slice(row, 1)]).unwrap());
+        assert!(set.size() < 2 * 8 * 1000, "{}", set.size());
+        assert_eq!(set.evaluate().unwrap(), ScalarValue::from(500.0));
     }
 
     #[test]

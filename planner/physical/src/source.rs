@@ -13,6 +13,7 @@ use bytes::Bytes;
 use datafusion::common::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -21,7 +22,7 @@ use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStre
 use meridian_fragment::{
     BARE_VERSION, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
 };
-use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
+use meridian_fragment::{BroadcastHashJoinExec, FirstRowsExec, FirstRowsMode, TreeWalk};
 use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
@@ -59,8 +60,10 @@ impl PlannedFragment {
 
     /// Whether the gateway may succeed where a shard has failed. Shards cannot spill.
     fn needs_spilling(&self, refusal: &Refusal) -> bool {
-        let has_join = || self.plan.exists(|node| Ok(node.is::<BroadcastHashJoinExec>())).unwrap_or(false);
-        refusal.sqlstate() == OUT_OF_MEMORY && (finishes_slots(&self.plan) || has_join())
+        let can_spill =
+            |node: &Arc<dyn ExecutionPlan>| Ok(node.is::<BroadcastHashJoinExec>() || holds_all_groups(node));
+        refusal.sqlstate() == OUT_OF_MEMORY
+            && (finishes_slots(&self.plan) || self.plan.exists(can_spill).unwrap_or(false))
     }
 
     /// Whether the fragment returns the same rows if it is sent once for each slot.
@@ -71,6 +74,12 @@ impl PlannedFragment {
         }
         node.is::<EachSlotExec>()
     }
+}
+
+/// Whether an operator keeps each group until its input ends. A partial step emits groups when memory is short.
+fn holds_all_groups(node: &Arc<dyn ExecutionPlan>) -> bool {
+    node.downcast_ref::<AggregateExec>().is_some_and(|aggregate| *aggregate.mode() != AggregateMode::Partial)
+        || node.downcast_ref::<FirstRowsExec>().is_some_and(|first| first.mode() == FirstRowsMode::Whole)
 }
 
 impl Fragment for PlannedFragment {

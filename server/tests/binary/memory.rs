@@ -26,8 +26,14 @@ impl Small {
         Self { node, sql }
     }
 
-    /// `expected` is the only row, or an SQLSTATE.
+    /// `expected` is the only row, or an SQLSTATE. The second run may get a cached plan, which places its work
+    /// differently.
     async fn check(&self, statement: &str, expected: &str) {
+        self.check_once(statement, expected).await;
+        self.check_once(statement, expected).await;
+    }
+
+    async fn check_once(&self, statement: &str, expected: &str) {
         self.node.reset_peak();
         let before = self.node.memory_bytes("VmRSS");
         let (answer, told) = match self.sql.try_rows(statement).await {
@@ -121,7 +127,7 @@ async fn notices_are_counted_until_they_are_sent() {
 async fn long_texts_of_statements_are_counted() {
     let small = Small::start().await;
     let rows = |count, cell: &str| joined(count, ",", |row| format!("({row}{cell})"));
-    small.check(&format!("INSERT INTO small VALUES {}", rows(300_000, "+1")), "53200").await;
+    small.check_once(&format!("INSERT INTO small VALUES {}", rows(300_000, "+1")), "53200").await;
     small.check(&format!("SELECT count(*) FROM (VALUES {}) v", rows(300_000, "")), "53200").await;
     small.check(&format!("SELECT 1 WHERE 1 IN ({}1)", "1,".repeat(3_000_000)), "53200").await;
     small
@@ -129,8 +135,8 @@ async fn long_texts_of_statements_are_counted() {
         .await;
     let prepared = small.sql.client.prepare(&format!("VALUES {}", rows(300_000, ""))).await;
     assert_eq!(sqlstate_of(&prepared.unwrap_err()), "53200");
-    small.check(&format!("INSERT INTO small VALUES {}", rows(300_000, "")), "").await;
-    small.check(&format!("INSERT INTO small VALUES {}", rows(1200, "+1")), "").await;
+    small.check_once(&format!("INSERT INTO small VALUES {}", rows(300_000, "")), "").await;
+    small.check_once(&format!("INSERT INTO small VALUES {}", rows(1200, "+1")), "").await;
     small.check(&format!("SELECT length('{}')", "1,".repeat(500_000)), "1000000").await;
     small.check("SELECT count(*) FROM small", "301201").await;
 }
@@ -156,6 +162,52 @@ async fn plans_do_not_double_with_each_level() {
     small.check(&format!("SELECT {casts} FROM small"), "54001").await;
     let between = nested(30, "v > 0", |inner| format!("({inner}) BETWEEN true AND true"));
     small.check(&format!("SELECT {between} FROM small"), "54001").await;
+}
+
+#[tokio::test]
+async fn groups_that_outgrow_their_shard_are_answered_each_time() {
+    let small = Small::start().await;
+    small.sql.run("CREATE TABLE t (time timestamptz NOT NULL, device int, v float8)").await;
+    small.sql.run("SELECT create_hypertable('t', 'time')").await;
+    let rows = "timestamptz '2024-01-01' + i * interval '1 s', i % 500, i FROM generate_series(1, 400000) i";
+    small.sql.run(&format!("INSERT INTO t SELECT {rows}")).await;
+    for (groups, expected) in [
+        ("percentile_cont(0.5) WITHIN GROUP (ORDER BY v) x FROM t GROUP BY device", "500|200250"),
+        ("mode() WITHIN GROUP (ORDER BY v) x FROM t GROUP BY device", "500|500"),
+        ("count(*) + avg(v) x FROM t GROUP BY time, v", "400000|400001"),
+        ("DISTINCT ON (v) device x FROM t ORDER BY v, time", "400000|499"),
+    ] {
+        small.check(&format!("SELECT count(*), max(x) FROM (SELECT {groups}) g"), expected).await;
+    }
+}
+
+#[tokio::test]
+async fn choices_do_not_double_with_each_column() {
+    const COLUMNS: usize = 28;
+    let small = Small::start().await;
+    let columns = joined(COLUMNS, ", ", |n| format!("c{n} int"));
+    small.sql.run(&format!("CREATE TABLE w ({columns}, last int); INSERT INTO w (last) VALUES (7)")).await;
+    let list = joined(COLUMNS, ", ", |n| format!("c{n}"));
+    small.check(&format!("SELECT coalesce({list}, last) FROM w"), "7").await;
+    let spans = joined(COLUMNS, ", ", |n| format!("c{n} * interval '1 day'"));
+    small.check(&format!("SELECT greatest({spans}, last * interval '1 day') FROM w"), "7 days").await;
+    for level in [
+        "coalesce(@column, @inner)",
+        "coalesce(@inner, @column)",
+        "coalesce(@column, abs(@inner))",
+        "nullif(@inner, @column)",
+        "CASE WHEN @column IS NULL THEN @inner ELSE 1 / (last - 7) END",
+        "CASE @column WHEN 1 THEN 1 ELSE @inner END",
+        "CASE WHEN @inner > 0 THEN last ELSE @column END",
+    ] {
+        let around = |inner: String, n| level.replace("@column", &format!("c{n}")).replace("@inner", &inner);
+        let value = (0..COLUMNS).rev().fold("last".to_owned(), around);
+        small.check(&format!("SELECT {value} FROM w"), "7").await;
+        small.check_once(&format!("UPDATE w SET last = {value} WHERE {value} = 7 RETURNING last"), "7").await;
+    }
+    // Each condition that may fail is guarded by a CASE.
+    let conditions = joined(COLUMNS, " OR ", |n| format!("1 / c{n} > 0"));
+    small.check(&format!("SELECT last FROM w WHERE {conditions} OR 7 / last = 1"), "7").await;
 }
 
 #[tokio::test]
