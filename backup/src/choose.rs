@@ -7,6 +7,7 @@ use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
 use meridian_proto::time_mark::TimeMark;
+use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{ClusterId, Refusal, TableId, TimeUs, Ts, wire};
 use meridian_store::{Backup, Store, Url};
 
@@ -29,6 +30,8 @@ pub struct Listed {
     pub backups: Vec<(Url, Backup)>,
     /// The errors of descriptors that could not be read, each with its cluster.
     pub unreadable: Vec<(ClusterId, Refusal)>,
+    /// The notice that the choice has passed over backups of other timelines.
+    fork_notice: Option<String>,
 }
 
 /// A backup that is read.
@@ -38,6 +41,7 @@ pub(crate) struct Source {
     pub backup: Backup,
     /// The backup before it.
     pub earlier: Option<Backup>,
+    pub fork_notice: Option<String>,
     pub catalog: Vec<CatalogObject>,
     /// The contents without their catalog.
     pub contents: wire::BackupContents,
@@ -84,6 +88,8 @@ impl Runner {
         }
         listed.unreadable.retain(|(of, _)| *of == cluster);
         listed.backups.retain(|(_, backup)| backup.cluster == cluster);
+        let own_timeline = if own == Some(cluster) { Some(self.timeline().await?) } else { None };
+        listed.keep_one_timeline(point.backup.as_deref(), own_timeline)?;
         let meant = (0..listed.backups.len()).filter(|at| is_meant(&listed.backups[*at].1));
         let Some(time) = point.as_of else {
             // The damaged one may be the newest.
@@ -113,7 +119,27 @@ impl Runner {
         let mut contents = store.contents(&backup).await?;
         let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
         let earlier = listed.backups[..at].last().filter(|(of, _)| *of == url).map(|(_, backup)| backup.clone());
-        Ok(Source { url, store, backup, earlier, catalog, contents })
+        Ok(Source { url, store, backup, earlier, fork_notice: listed.fork_notice.clone(), catalog, contents })
+    }
+}
+
+impl Listed {
+    /// Keeps the backups on the timeline of the named one, else on the `own` timeline, else on the newest one's (R45).
+    fn keep_one_timeline(&mut self, name: Option<&str>, own: Option<CatalogTimeline>) -> Result<(), Refusal> {
+        let backups = || self.backups.iter().map(|(_, backup)| backup);
+        let meant = || backups().filter(|backup| name.is_none_or(|name| backup.is_called(name)));
+        let own = own.filter(|own| name.is_none() || meant().any(|backup| !backup.is_foreign_to(own)));
+        let Some(timeline) = own.or_else(|| meant().next_back()?.timeline()) else { return Ok(()) };
+        let Some(foreign) = backups().rfind(|backup| backup.is_foreign_to(&timeline)).map(tell) else { return Ok(()) };
+        self.backups.retain(|(_, backup)| !backup.is_foreign_to(&timeline));
+        if self.backups.is_empty() {
+            let hint = format!("A backup of another timeline is restored only by its name. The newest is {foreign}.");
+            return Err(with_hint(UNDEFINED_OBJECT, "this timeline of the cluster has no backup".to_owned(), hint));
+        }
+        self.fork_notice = name.is_none().then(|| {
+            format!("backups of another timeline of the cluster were passed over; the newest of them is {foreign}")
+        });
+        Ok(())
     }
 }
 

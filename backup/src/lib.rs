@@ -3,12 +3,14 @@
 //! Each operation of the `runner` holds a `lease` in the catalog, and spreads its chunks over their primaries
 //! (`spread`). `take` makes a backup of a `cut`, and `remove` deletes backups. `choose` finds the backup and the mark
 //! that a user means. `load` fills new tables from it, for a whole cluster (`restore`) or for one (`restore_table`).
+//! Only a `writer` changes the store, which the copies of a cluster may share.
 //! Dropping the future of an operation cancels it, and leaves nothing behind but garbage in the store.
 //!
 //! Modules in order; each uses only those above it.
 
 mod runner;
 mod lease;
+mod writer;
 mod spread;
 mod cut;
 mod remove;

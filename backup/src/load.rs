@@ -87,6 +87,7 @@ impl Runner {
         let spread = Spread::of_loads(&self.cluster, lease, images.keys().copied().collect(), bytes);
         spread.run(&mut Loads { source, snapshot: plan.mark.snapshot, images }).await?;
         self.rewind_aggregates(&mut plan).await?;
+        plan.notices.extend(source.fork_notice.clone());
         let tables = plan.tables.len();
         plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
         lease.step(TransferStep::Publish(plan.objects)).await?;

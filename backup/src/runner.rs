@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use meridian_client::cluster::{Cluster, Transactions};
+use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, TimeUs};
 use meridian_store::Locations;
 use tokio::time::Instant;
@@ -22,6 +23,11 @@ pub struct Runner {
 impl Runner {
     pub async fn cluster_id(&self) -> Result<ClusterId, Refusal> {
         Ok(self.cluster.meta.lineage(CatalogVersion(0), deadline()).await?.cluster_id.parse()?)
+    }
+
+    /// The cluster's timeline, with every change that was acknowledged before the call.
+    pub async fn timeline(&self) -> Result<CatalogTimeline, Refusal> {
+        Ok(self.cluster.confirmed_view(deadline()).await?.timeline())
     }
 }
 

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
-use meridian_proto::transfer::{Floors, TransferKind, TransferStep};
+use meridian_proto::transfer::{LAST_BACKUP, TransferKind, TransferStep};
 use meridian_proto::wire::{BackupDescriptor, ChunkImage};
-use meridian_proto::{ChunkId, ClusterId, Refusal, Ts, WIRE_VERSION, wire};
-use meridian_store::{Backup, Retention, Store, Url, objects_of};
+use meridian_proto::{ChunkId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_store::{Backup, Retention, objects_of};
 use prost::Message;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::cut::Cut;
-use crate::lease::Lease;
-use crate::remove::{collect, uncollected};
+use crate::remove::uncollected;
 use crate::runner::{Runner, now, with_hint};
 use crate::spread::{Request, Spread, Work};
+use crate::writer::StoreWriter;
 
 /// Cuts after which a backup gives up. Only DDL and purges during a round overtake a cut.
 const CUTS_MAX: usize = 20;
@@ -39,16 +39,13 @@ pub struct BackupOptions {
 #[derive(Clone, Debug)]
 pub struct Taken {
     pub backup: Backup,
-    /// Flaws of earlier backups, and of the cleaning up.
+    /// Flaws of the store, of earlier backups, and of the cleaning up.
     pub warnings: Vec<String>,
 }
 
 /// A backup while it is taken.
 struct Taking<'a> {
-    runner: &'a Runner,
-    store: &'a Store,
-    cluster: ClusterId,
-    lease: &'a Lease,
+    writer: StoreWriter<'a>,
     /// The newest image of each chunk, at first those of the backup before.
     images: BTreeMap<ChunkId, ChunkImage>,
     warnings: Vec<String>,
@@ -64,42 +61,52 @@ impl Runner {
     /// Waits for a backup that is running, and then takes one.
     pub async fn backup(&self, options: &BackupOptions) -> Result<Taken, Refusal> {
         options.name.as_deref().map(check_name).transpose()?;
-        let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
-        let (last, name) = (store.backups(cluster).await?.last_number(), options.name.as_deref().unwrap_or_default());
-        let lease = self.lease(TransferKind::Backup, last, name, Floors::default()).await?;
-        let taking =
-            Taking { runner: self, store: &store, cluster, lease: &lease, images: BTreeMap::new(), warnings: vec![] };
+        let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
+        let mut taking = Taking { warnings: writer.warnings(), writer, images: BTreeMap::new() };
         let taken = taking.run(options).await;
-        lease.end().await;
-        taken
+        taking.writer.lease.end().await;
+        // No client reads the warnings of the policy's backups.
+        taking.warnings.iter().for_each(|warning| warn!("{warning}"));
+        taken.map(|backup| Taken { backup, warnings: taking.warnings })
     }
 }
 
 impl Taking<'_> {
-    async fn run(mut self, options: &BackupOptions) -> Result<Taken, Refusal> {
-        let listing = self.store.backups(self.cluster).await?;
-        if let Some(name) = options.name.as_ref().filter(|name| listing.backups.iter().any(|of| of.is_called(name))) {
+    async fn run(&mut self, options: &BackupOptions) -> Result<Backup, Refusal> {
+        let mut earlier = self.writer.listing.backups.clone();
+        if let Some(name) = options.name.as_ref().filter(|name| earlier.iter().any(|backup| backup.is_called(name))) {
             return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("backup \"{name}\" already exists")));
         }
-        let earlier = listing.backups.last();
-        if let Some(earlier) = earlier.filter(|_| !options.is_full) {
-            self.inherit(earlier).await?;
+        earlier.retain(|backup| !backup.is_foreign_to(&self.writer.ownership.timelines.own));
+        if let Some(base) = self.pick_base(&earlier).filter(|_| !options.is_full) {
+            self.inherit(base).await?;
         }
-        let cut = self.capture(marks_from(&listing.backups)).await?;
-        let backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
+        let cut = self.capture(marks_from(&earlier)).await?;
+        let mut backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
+        backup.descriptor.timeline = Some((&self.writer.confirm().await?).into());
         self.publish(&backup).await?;
+        self.writer.note_store().await;
         let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
         info!(task = "backup", name = backup.name(), bytes, bytes_sent, "took a backup");
-        if let Err(refusal) = self.clean_up(options.retention).await {
+        if let Err(refusal) = self.clean_up(options.retention, &backup).await {
             self.warnings.push(uncollected(&refusal));
         }
-        Ok(Taken { backup, warnings: self.warnings })
+        Ok(backup)
     }
 
-    /// Takes over the images of the newest backup, as far as the store still has them.
+    /// The backup whose files the new one may share (R45). Chunk ids, timestamps and file numbers repeat on other
+    /// timelines, and a backup of 0.2.0 may already have mixed up two of them.
+    fn pick_base<'b>(&self, earlier: &'b [Backup]) -> Option<&'b Backup> {
+        // A machine that resumes from a snapshot of its memory keeps its era, but does not know of later backups.
+        let last_known: i64 = self.writer.runner.cluster.catalog.current().setting(LAST_BACKUP)?.parse().ok()?;
+        let base = earlier.iter().rfind(|backup| backup.cut().time.0 <= last_known)?;
+        self.writer.ownership.timelines.is_after_forks(base.timeline()?.tip()).then_some(base)
+    }
+
+    /// Takes over the images of an earlier backup, as far as the store still has them.
     async fn inherit(&mut self, earlier: &Backup) -> Result<(), Refusal> {
-        let inventory = self.store.inventory(self.cluster).await?;
-        let flaw = match self.store.contents(earlier).await {
+        let inventory = self.writer.store.inventory(self.writer.cluster).await?;
+        let flaw = match self.writer.store.contents(earlier).await {
             Ok(contents) => {
                 let flaw = contents.images.iter().flat_map(objects_of).find_map(|object| inventory.flaw(object));
                 let whole = contents.images.into_iter().filter(|image| objects_of(image).all(|of| inventory.has(of)));
@@ -116,11 +123,18 @@ impl Taking<'_> {
     async fn capture(&mut self, marks_from: Ts) -> Result<Cut, Refusal> {
         let mut cuts = 0;
         loop {
-            self.lease.step(TransferStep::KeepDropped(true)).await?;
-            let cut = self.runner.cut(marks_from).await?;
-            let spread = Spread::of_captures(&self.runner.cluster, self.lease, cut.chunks().map(|of| of.id).collect());
+            self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
+            let cut = self.writer.runner.cut(marks_from).await?;
+            let spread = Spread::of_captures(
+                &self.writer.runner.cluster,
+                &self.writer.lease,
+                cut.chunks().map(|of| of.id).collect(),
+            );
             cuts += 1;
-            match spread.run(&mut Captures { cut: &cut, number: self.lease.number, images: &mut self.images }).await {
+            match spread
+                .run(&mut Captures { cut: &cut, number: self.writer.lease.number, images: &mut self.images })
+                .await
+            {
                 Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "the backup takes a new cut"),
                 captured => return captured.map(|()| cut),
             }
@@ -129,16 +143,16 @@ impl Taking<'_> {
 
     /// Writes the contents, and checks that the store shows every object that they name.
     async fn describe(&mut self, cut: &Cut, name: String) -> Result<Backup, Refusal> {
-        let number = self.lease.number;
+        let number = self.writer.lease.number;
         let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no image", chunk.id));
         let images = cut.chunks().map(|chunk| self.images.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
         let contents = cut.contents(images.collect::<Result<_, _>>()?)?;
-        let stored = self.store.write(self.cluster, number, contents.encode_to_vec().into()).await?;
-        self.store.read(self.cluster, &stored).await?;
+        let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
+        self.writer.store.read(self.writer.cluster, &stored).await?;
         let objects = || contents.images.iter().flat_map(objects_of).chain([&stored]);
-        let inventory = self.store.inventory(self.cluster).await?;
+        let inventory = self.writer.store.inventory(self.writer.cluster).await?;
         if let Some(flaw) = objects().find_map(|object| inventory.flaw(object)) {
-            let message = format!("{} lacks an object that was written there: {flaw}", self.store.url());
+            let message = format!("{} lacks an object that was written there: {flaw}", self.writer.store.url());
             return Err(with_hint(IO_ERROR, message, "All nodes must see the same store at backup.url.".to_owned()));
         }
         let descriptor = BackupDescriptor {
@@ -150,37 +164,30 @@ impl Taking<'_> {
             bytes: objects().map(|object| object.bytes).sum(),
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
+            timeline: None,
         };
-        Ok(Backup { cluster: self.cluster, descriptor })
+        Ok(Backup { cluster: self.writer.cluster, descriptor })
     }
 
     async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
-        self.lease.confirm().await?;
         let published = async {
-            self.store.publish(backup).await?;
+            self.writer.store.publish(backup).await?;
             // A later collector may have missed the descriptor, and deleted its objects.
-            self.lease.step(TransferStep::Complete(backup.cut().time)).await.map(drop)
+            self.writer.lease.step(TransferStep::Complete(backup.cut().time)).await.map(drop)
         };
         let published = published.await;
         if published.is_err() {
             // If this fails too, the backup is whole or counts as late.
-            let _ = self.store.withdraw(self.cluster, backup.number()).await;
+            let _ = self.writer.store.withdraw(self.writer.cluster, backup.number()).await;
         }
         published
     }
 
-    async fn clean_up(&self, retention: Option<Retention>) -> Result<(), Refusal> {
+    async fn clean_up(&mut self, retention: Option<Retention>, taken: &Backup) -> Result<(), Refusal> {
         if let Some(retention) = retention {
-            let mut backups = self.store.backups(self.cluster).await?.backups;
-            backups.retain(|backup| backup.number() <= self.lease.number);
-            let expired: HashSet<u64> = retention.expired(&backups, now()).map(Backup::number).collect();
-            for number in expired {
-                if !self.runner.is_being_restored(number).await? {
-                    self.store.withdraw(self.cluster, number).await?;
-                }
-            }
+            self.writer.expire(retention, taken).await?;
         }
-        collect(self.store, self.cluster, self.lease, Some(self.lease.number)).await
+        self.writer.collect(Some(taken.number())).await
     }
 }
 

@@ -185,9 +185,12 @@ impl DataNode {
         let runtimes = shards.iter().map(|_| shard_runtime(scan_bytes_max)).collect::<Result<_, _>>();
         let runtimes = runtimes.map_err(|error| DataNodeError::Shard(error.to_string()))?;
         let watchdog = Arc::new(Watchdog::new(shards.clone(), directory.clone(), options.hung_after));
+        if let Some(tier) = &tier {
+            tier.attach(cluster.clone());
+        }
         let replication = Replication::new(
-            node,
-            cluster_id,
+            &identity,
+            tier.clone(),
             cluster.clone(),
             Arc::clone(&roles),
             Arc::clone(&watchdog),

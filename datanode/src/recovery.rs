@@ -146,6 +146,7 @@ impl Inner {
             incarnation: identity.incarnation.0,
             seen_version: seen.version.0,
             seen_era: seen.era.0,
+            seen_at: seen::written_at(&self.folder).unwrap_or(0),
             view_version: stored_view::read(&self.folder).map_err(refused)?.version().0,
             fence: Some(fence),
             has_access_role: self.has_access_role,

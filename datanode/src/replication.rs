@@ -31,9 +31,9 @@ use futures::future::{join, join4};
 use meridian_client::cluster::Cluster;
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
-use meridian_engine::replica::Outgoing;
+use meridian_engine::replica::{Message, Outgoing, Role};
 use meridian_proto::wire::replication_server::ReplicationServer;
-use meridian_proto::{ChunkId, ClusterId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, Refusal, wire};
 
 use self::copies::Copies;
 use self::links::Links;
@@ -41,8 +41,10 @@ use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
 use crate::bridge::Lane;
 use crate::disk_figures::disk_figures;
+use crate::identity::Identity;
 use crate::indexes;
 use crate::replica_roles::ReplicaRoles;
+use crate::tier::Tier;
 use crate::watchdog::Watchdog;
 
 pub use self::healing::Healer;
@@ -64,6 +66,7 @@ pub struct Replication {
     options: ReplicationOptions,
     directory: PathBuf,
     peers: Arc<Peers>,
+    tier: Option<Tier>,
     links: Links,
     proposals: Proposals,
     copies: Arc<Copies>,
@@ -74,8 +77,8 @@ pub struct Replication {
 
 impl Replication {
     pub fn new(
-        node: NodeId,
-        cluster_id: ClusterId,
+        identity: &Identity,
+        tier: Option<Tier>,
         cluster: Cluster,
         roles: Arc<ReplicaRoles>,
         watchdog: Arc<Watchdog>,
@@ -84,12 +87,12 @@ impl Replication {
     ) -> Arc<Self> {
         let copy_rate =
             options.copy_rate.unwrap_or_else(|| rates::copy_rate(disk_figures(&directory).unwrap_or_default()));
-        let peers = Arc::new(Peers::new(node, cluster_id, cluster, roles));
+        let peers = Arc::new(Peers::new(identity.node, identity.cluster, cluster, roles));
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
         let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
         let links = Links::new(Arc::clone(&peers));
         let (proposals, is_leaving) = (Proposals::new(watchdog), AtomicBool::new(false));
-        Arc::new(Self { options, directory, peers, links, proposals, copies, healer, is_leaving })
+        Arc::new(Self { options, directory, peers, tier, links, proposals, copies, healer, is_leaving })
     }
 
     pub fn service(&self) -> ReplicationServer<ReplicationService> {
@@ -137,6 +140,13 @@ impl Replication {
             && self.peers.view().chunk(chunk).is_some_and(|chunk| !chunk.in_sync.contains(&self.peers.node))
     }
 
+    /// A follower that cannot read its chunk's objects reports no progress, and so joins no in-sync set (R39).
+    fn lacks_tier(&self, shard: &Shard, chunk: ChunkId) -> bool {
+        !self.tier.as_ref().is_some_and(Tier::is_mounted)
+            && shard.role(chunk) == Some(Role::Follower)
+            && shard.names_objects(chunk)
+    }
+
     /// Ends the long work that other nodes have asked for. Running writes are still replicated.
     pub fn drain(&self) {
         self.peers.enter(Phase::Draining);
@@ -157,6 +167,7 @@ impl Replication {
             for (chunk, outgoing) in shard.outgoing().await {
                 match outgoing {
                     Outgoing::Message { .. } if self.has_left(chunk) => {}
+                    Outgoing::Message { message: Message::Progress(_), .. } if self.lacks_tier(shard, chunk) => {}
                     Outgoing::Message { to, message } => self.links.send(to, chunk, message),
                     Outgoing::Proposal(proposal) => self.proposals.note(chunk, proposal),
                     Outgoing::Copy { to, epoch } => self.copies.note(chunk, to, epoch),

@@ -33,6 +33,12 @@ pub struct SeenFile {
     next: usize,
 }
 
+/// When the node last noted a catalog, in microseconds since 1970.
+pub fn written_at(folder: &Path) -> Option<i64> {
+    let modified = fs::metadata(folder.join(SEEN_FILE)).ok()?.modified().ok()?;
+    modified.duration_since(std::time::UNIX_EPOCH).ok()?.as_micros().try_into().ok()
+}
+
 impl SeenFile {
     /// Opens the file of a folder. A missing one is created.
     pub fn open(folder: &Path) -> Result<Self, IdentityError> {

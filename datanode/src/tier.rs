@@ -7,18 +7,23 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::future::{LocalBoxFuture, join};
 use futures::stream::LocalBoxStream;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use meridian_client::cluster::Cluster;
 use meridian_engine::{Object, Objects};
-use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, IO_ERROR, UNDEFINED_FILE};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::command::Command;
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
+use meridian_proto::{ChunkId, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use meridian_store::{Location, Store, TierObject};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;
 
@@ -34,6 +39,10 @@ const CACHE_PART: u64 = 20;
 const OUTAGE: Duration = Duration::from_secs(1);
 /// Blocks that are read at a time when an object is read back.
 const READ_BACK_BLOCKS: usize = 16;
+/// Longest wait for another node, which asks its own store.
+const FIND_WAIT: Duration = Duration::from_secs(120);
+/// Longest wait for the meta group. It is longer than an election.
+pub const META_WAIT: Duration = Duration::from_secs(10);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = Builder::new_multi_thread().thread_name("tier").enable_all().build();
@@ -59,6 +68,10 @@ struct Shared {
     store: OnceCell<Store>,
     cache: BlockCache,
     seen: PathBuf,
+    /// The way to the catalog and its runtime, from the moment at which the node has joined its cluster.
+    attached: OnceLock<(Cluster, Handle)>,
+    /// The outcome of the last [`Tier::check_mounted`].
+    is_mounted: AtomicBool,
     /// The last failure that was not one object's, and its time.
     outage: Mutex<Option<(Instant, Refusal)>>,
 }
@@ -69,7 +82,25 @@ impl Tier {
         let by_disk = || disk_figures(directory).unwrap_or_default().bytes() / CACHE_PART;
         let cache = BlockCache::new(directory.join(CACHE_FOLDER), options.cache_bytes_max.unwrap_or_else(by_disk));
         let seen = directory.join(SEEN_FILE);
-        Self(Arc::new(Shared { cluster, options, store: OnceCell::new(), cache, seen, outage: Mutex::default() }))
+        Self(Arc::new(Shared {
+            cluster,
+            options,
+            store: OnceCell::new(),
+            cache,
+            seen,
+            attached: OnceLock::new(),
+            is_mounted: AtomicBool::new(false),
+            outage: Mutex::default(),
+        }))
+    }
+
+    /// Gives the tier the node's catalog, without which it can only be read.
+    pub fn attach(&self, cluster: Cluster) {
+        self.0.attached.get_or_init(|| (cluster, Handle::current()));
+    }
+
+    pub fn is_mounted(&self) -> bool {
+        self.0.is_mounted.load(Ordering::Relaxed)
     }
 
     pub fn grace(&self) -> Duration {
@@ -84,7 +115,31 @@ impl Tier {
     /// Refuses with 57P03 while a folder's share is not mounted.
     pub async fn check_mounted(&self) -> Result<(), Refusal> {
         let (cluster, seen) = (self.0.cluster, self.0.seen.clone());
-        self.run(move |store| async move { store.check_mounted(cluster, seen).await }).await
+        let is_new = self.attached()?.0.catalog.current().setting(TIER_ANNOUNCEMENT).is_none();
+        let checked = self.run(move |store| async move { store.check_mounted(cluster, seen, is_new).await }).await;
+        self.0.is_mounted.store(checked.is_ok(), Ordering::Relaxed);
+        checked
+    }
+
+    /// Announces a point of the cluster's timeline that no copy made before this call has (R44).
+    pub async fn announce(&self) -> Result<TimelinePoint, Refusal> {
+        self.check_mounted().await?;
+        let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
+        let advanced = runtime.spawn(advance_timeline(cluster, self.random())).await.map_err(lost)?;
+        let timeline = advanced.map_err(|refusal| unavailable(&refusal))?;
+        self.run(move |store| async move { store.announce(id, &timeline).await.map(|()| timeline.tip()) }).await
+    }
+
+    /// The timelines that use the tier.
+    pub async fn timelines(&self) -> Result<StoreTimelines, Refusal> {
+        let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
+        let view = async move { cluster.confirmed_view(tokio::time::Instant::now() + META_WAIT).await };
+        let confirmed = async move { Ok(runtime.spawn(view).await.map_err(lost)??.timeline()) };
+        self.run(move |store| async move { store.timelines(id, confirmed).await }).await
+    }
+
+    fn attached(&self) -> Result<(Cluster, Handle), Refusal> {
+        self.0.attached.get().cloned().ok_or_else(|| unavailable(&"the node is starting"))
     }
 
     /// Checks that the store has the object.
@@ -160,16 +215,17 @@ impl Objects for Tier {
         object: Object,
         mut parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
-        let (name, seen) = (self.name_of(object), self.0.seen.clone());
+        let name = self.name_of(object);
         // `None` ends the object. An upload that loses its sender before is given up.
         let (sender, received) = flume::bounded::<Option<Bytes>>(1);
-        let upload = self.run(move |store| async move {
-            store.check_mounted(name.cluster, seen).await?;
-            let mut upload = store.upload_tiered(name);
-            while let Some(part) = received.recv_async().await.map_err(|_| Refusal::Canceled)? {
-                upload.write(part).await?;
-            }
-            upload.finish().await.map(drop)
+        let upload = self.announce().and_then(move |origin| {
+            self.run(move |store| async move {
+                let mut upload = store.upload_tiered(name, origin).await?;
+                while let Some(part) = received.recv_async().await.map_err(|_| Refusal::Canceled)? {
+                    upload.write(part).await?;
+                }
+                upload.finish().await.map(drop)
+            })
         });
         let send = async move {
             loop {
@@ -235,8 +291,7 @@ impl Shared {
         );
         match done {
             Err(refusal) if [IO_ERROR, UNDEFINED_FILE].contains(&refusal.sqlstate()) => {
-                let message = format!("the tier is not available: {refusal}");
-                let refusal = Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message };
+                let refusal = unavailable(&refusal);
                 // A store that refuses at once makes nobody wait, and is asked again.
                 *outage() = (started.elapsed() >= OUTAGE).then(|| (Instant::now(), refusal.clone()));
                 Err(refusal)
@@ -250,6 +305,33 @@ impl fmt::Debug for Tier {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.options.fmt(out)
     }
+}
+
+/// Refuses unless a data node finds these objects of a chunk in its tier.
+pub async fn find_on(cluster: &Cluster, node: NodeId, chunk: ChunkId, objects: &[Object]) -> Result<(), Refusal> {
+    let objects = objects.iter().map(|object| (object.segment.0, object.bytes)).collect();
+    let request = wire::FindObjectsRequest { wire_version: WIRE_VERSION, chunk: chunk.0, objects };
+    cluster.find_objects(node, request, tokio::time::Instant::now() + FIND_WAIT).await.map_err(|error| error.refusal)
+}
+
+/// Changes the catalog. Rounds alone do not, so a snapshot of a running cluster would still have the newest point.
+async fn advance_timeline(cluster: Cluster, random: u64) -> Result<CatalogTimeline, Refusal> {
+    let deadline = tokio::time::Instant::now() + META_WAIT;
+    let command = Command::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(random.to_string()) };
+    let is_upgrading = cluster.catalog.current().cluster_version() < ClusterVersion::SECOND;
+    let view = match cluster.meta.propose(command, deadline).await {
+        // A leader of 0.2.0 takes no setting from the certificate of a data node.
+        Err(refusal) if is_upgrading && refusal.sqlstate() == INSUFFICIENT_PRIVILEGE => {
+            cluster.confirmed_view(deadline).await?
+        }
+        proposed => cluster.catalog.wait_for(proposed?.1, deadline).await?,
+    };
+    Ok(view.timeline())
+}
+
+fn unavailable(reason: &dyn fmt::Display) -> Refusal {
+    let message = format!("the tier is not available: {reason}");
+    Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message }
 }
 
 fn block_count(object: Object) -> u64 {

@@ -1,19 +1,19 @@
 //! The node's part in tiering: rounds that a statement asks for, rounds that purge deleted rows, and the collector of
-//! objects that nobody needs (R39, R40).
+//! objects that nobody needs (R39, R40, R44).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, try_join_all};
+use futures::future::{join3, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::data::is_dead;
 use meridian_client::cluster::{CatalogView, Cluster, Maintained};
 use meridian_engine::{Object, Shard, TierOutcome};
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE};
-use meridian_proto::{ChunkId, NodeId, Refusal, SegmentId, WIRE_VERSION, wire};
-use meridian_store::TierObject;
+use meridian_proto::{ChunkId, NodeId, Refusal, SegmentId, wire};
+use meridian_store::ListedObject;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -23,12 +23,10 @@ use crate::maintenance::order_of;
 use crate::replica_roles::LocalChunk;
 use crate::request::check_wire_version;
 use crate::service::{Inner, Service};
-use crate::tier::Tier;
+use crate::tier::{META_WAIT, Tier, find_on};
 
-/// Longest wait for another node, which asks its own store.
-const FIND_WAIT: Duration = Duration::from_secs(120);
-/// Longest wait for a view that the meta group has confirmed.
-const CONFIRM_WAIT: Duration = Duration::from_secs(10);
+/// Longest pause after a failed announcement. A node rejoins its tiered chunks this soon after its share is mounted.
+const ANNOUNCE_AGAIN: Duration = Duration::from_secs(5);
 /// Limits of the pause between two looks for deleted rows in tiered chunks, which is half of the history.
 const PURGE_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Objects that are deleted at a time.
@@ -37,10 +35,10 @@ const DELETIONS_AT_ONCE: usize = 16;
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 impl Service {
-    /// Purges and collects for as long as the node runs.
+    /// Announces the timeline, purges and collects for as long as the node runs.
     pub(crate) async fn tend_tier(self, tier: Tier, history: Duration) {
         let pause = (history / 2).clamp(PURGE_PAUSE.0, PURGE_PAUSE.1);
-        join(self.0.purge_for_ever(pause), self.0.collect_for_ever(&tier)).await;
+        join3(self.0.announce_for_ever(&tier), self.0.purge_for_ever(pause), self.0.collect_for_ever(&tier)).await;
     }
 }
 
@@ -65,7 +63,14 @@ impl Inner {
             let changed = shard.tier(id, epoch, order, confirm).await? != TierOutcome::Unchanged;
             Ok(Maintained { changed, was_compressed: was_tiered })
         };
-        local.shard.call(Lane::Scan, round).await
+        let maintained = local.shard.call(Lane::Scan, round).await?;
+        // A copy that was made during the round has the objects' origins and not the record that names them.
+        if let Some(tier) = self.tier.as_ref().filter(|_| maintained.changed)
+            && let Err(error) = tier.announce().await
+        {
+            debug!(%error, "the end of a round is left to the next announcement");
+        }
+        Ok(maintained)
     }
 
     pub(crate) async fn find_objects(&self, request: wire::FindObjectsRequest) -> Result<(), Refusal> {
@@ -114,7 +119,37 @@ impl Inner {
         self.roles.take(&local).await.map(|()| local)
     }
 
-    /// Garbage stays garbage. It waits for one pause only so that scans on former primaries can end.
+    /// A copy's collector waits for the grace, and so hears of a running cluster before it deletes anything.
+    async fn announce_for_ever(&self, tier: &Tier) {
+        let (period, mut has_failed) = (tier.grace() / 2, false);
+        loop {
+            let announced = self.announce(tier).await;
+            if !has_failed && let Err(error) = &announced {
+                warn!(%error, "the timeline is not announced in the tier");
+            }
+            has_failed = announced.is_err();
+            // The collector or a round may find the share gone meanwhile.
+            let due = Instant::now() + period;
+            loop {
+                tokio::time::sleep_until(due.min(Instant::now() + ANNOUNCE_AGAIN)).await;
+                if has_failed || !tier.is_mounted() || Instant::now() >= due {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn announce(&self, tier: &Tier) -> Result<(), Refusal> {
+        tier.announce().await?;
+        if tier.timelines().await?.is_forked() {
+            let cluster = self.cluster_id;
+            let warning = tier.run(move |store| async move { Ok(store.fork_warning(cluster)) }).await?;
+            warn!("{warning}");
+        }
+        Ok(())
+    }
+
+    /// Garbage waits for one pause, so that scans on former primaries can end and other timelines can show up.
     async fn collect_for_ever(&self, tier: &Tier) {
         loop {
             let garbage = self.find_garbage(tier).await.unwrap_or_else(|error| {
@@ -122,6 +157,10 @@ impl Inner {
                 Vec::new()
             });
             tokio::time::sleep(tier.grace()).await;
+            let garbage = keep_exclusive(tier, garbage).await.unwrap_or_else(|error| {
+                warn!(%error, "garbage stays in the tier, since its timelines could not be read");
+                Vec::new()
+            });
             let (count, cluster) = (garbage.len(), self.cluster_id);
             let deleted = tier.run(move |store| async move {
                 let delete = |object| {
@@ -143,16 +182,16 @@ impl Inner {
     }
 
     /// R40: the listing comes before the view. A primary that this view confirms knows the fate of all listed objects.
-    async fn find_garbage(&self, tier: &Tier) -> Result<Vec<TierObject>, Refusal> {
+    async fn find_garbage(&self, tier: &Tier) -> Result<Vec<ListedObject>, Refusal> {
         tier.check_mounted().await?;
-        let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<TierObject>>::new());
-        for object in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
-            by_chunk.entry(object.chunk).or_default().push(object);
+        let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<ListedObject>>::new());
+        for listed in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
+            by_chunk.entry(listed.object.chunk).or_default().push(listed);
         }
         if by_chunk.is_empty() {
             return Ok(Vec::new());
         }
-        let deadline = Instant::now() + CONFIRM_WAIT;
+        let deadline = Instant::now() + META_WAIT;
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         let live: Vec<NodeId> = view.data_nodes().map(|node| node.id).filter(|node| !is_dead(&view, *node)).collect();
@@ -172,29 +211,36 @@ impl Inner {
                         .shard
                         .call(Lane::Write, move |shard: Shard| async move { shard.needed_objects(id, epoch) });
                     let Ok(needed) = needed.await else { continue };
-                    garbage.extend(objects.into_iter().filter(|object| !needed.contains(&object.segment)));
+                    garbage.extend(objects.into_iter().filter(|listed| !needed.contains(&listed.object.segment)));
                 }
                 _ => {}
             }
         }
-        Ok(garbage)
+        keep_exclusive(tier, garbage).await
     }
+}
+
+/// The garbage of this timeline that no other timeline can name (R44).
+async fn keep_exclusive(tier: &Tier, mut garbage: Vec<ListedObject>) -> Result<Vec<ListedObject>, Refusal> {
+    if !garbage.is_empty() {
+        let timelines = tier.timelines().await?;
+        garbage.retain(|listed| timelines.is_exclusive(listed.origin));
+    }
+    Ok(garbage)
 }
 
 /// Refuses unless the other replicas find the objects. A folder that only this node has would hold the only copy. A
 /// chunk without other replicas asks any live node, since it may be moved there.
 async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<Object>) -> Result<(), Refusal> {
-    let objects = objects.iter().map(|object| (object.segment.0, object.bytes)).collect();
-    let request = wire::FindObjectsRequest { wire_version: WIRE_VERSION, chunk: chunk.id.0, objects };
-    let ask = |node| cluster.find_objects(node, request.clone(), Instant::now() + FIND_WAIT);
+    let ask = |node| find_on(&cluster, node, chunk.id, &objects);
     let others = chunk.in_sync.iter().copied().filter(|node| *node != chunk.primary);
-    if !try_join_all(others.map(ask)).await.map_err(|error| error.refusal)?.is_empty() {
+    if !try_join_all(others.map(ask)).await?.is_empty() {
         return Ok(());
     }
     let view = cluster.catalog.current();
     let witness = view.data_nodes().map(|node| node.id).find(|node| *node != chunk.primary && !is_dead(&view, *node));
     let Some(witness) = witness else { return Ok(()) };
-    match ask(witness).await.map_err(|error| error.refusal) {
+    match ask(witness).await {
         Err(Refusal::Unavailable(_) | Refusal::NodeDown(_)) => Ok(()),
         found => found,
     }

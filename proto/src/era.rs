@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::catalog::Setting;
 use crate::ids::{CatalogVersion, NodeId, StartMark};
+use crate::timeline::{CatalogTimeline, TimelinePoint};
 use crate::wire;
 
 const PREFIX: &str = "era.";
@@ -84,6 +85,16 @@ pub fn setting(first: CatalogVersion, mark: StartMark) -> Setting {
 pub fn at(settings: &BTreeMap<String, String>, version: CatalogVersion) -> StartMark {
     let found = settings.range(PREFIX.to_owned()..=name(version)).next_back();
     found.and_then(|(_, mark)| u64::from_str_radix(mark, 16).ok()).map_or(StartMark::NONE, StartMark)
+}
+
+/// The timeline of a catalog with these settings and this version.
+#[must_use]
+pub fn timeline(settings: &BTreeMap<String, String>, version: CatalogVersion) -> CatalogTimeline {
+    let eras = settings.range(PREFIX.to_owned()..=name(version)).filter_map(|(name, mark)| {
+        let (first, mark) = (name.strip_prefix(PREFIX)?.parse().ok()?, u64::from_str_radix(mark, 16).ok()?);
+        Some(TimelinePoint { version: CatalogVersion(first), era: StartMark(mark) })
+    });
+    CatalogTimeline { version, eras: eras.collect() }
 }
 
 /// Names have one length, so that they sort by version.

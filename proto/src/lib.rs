@@ -9,7 +9,7 @@
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
 //! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
-//! `uuidv7` reads the times of uuids.
+//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories.
 
 pub mod bytea;
 pub mod calendar;
@@ -42,6 +42,7 @@ pub mod job;
 pub mod transfer;
 pub mod workspace;
 pub mod convert;
+pub mod timeline;
 pub mod era;
 pub mod frame;
 pub mod key_hash;

@@ -4,10 +4,12 @@
 //! its objects were deleted, and shows one that a listing leaves out.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use futures::{StreamExt, stream};
 use meridian_proto::sqlstate::{DATA_CORRUPTED, FEATURE_NOT_SUPPORTED, UNDEFINED_FILE};
 use meridian_proto::time_mark::TimeMark;
+use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, StoredObject};
 use meridian_proto::{ClusterId, Refusal};
 use object_store::ObjectStoreExt;
@@ -76,6 +78,18 @@ impl Backup {
         name == self.name()
     }
 
+    /// The timeline of the cluster when it took the backup. 0.2.0 has recorded none.
+    #[must_use]
+    pub fn timeline(&self) -> Option<CatalogTimeline> {
+        self.descriptor.timeline.as_ref().map(CatalogTimeline::from)
+    }
+
+    /// Whether the backup is known to hold a state that `timeline` has never had.
+    #[must_use]
+    pub fn is_foreign_to(&self, timeline: &CatalogTimeline) -> bool {
+        self.timeline().is_some_and(|taken| !timeline.contains(taken.tip()))
+    }
+
     /// The snapshot that the backup holds.
     #[must_use]
     pub fn cut(&self) -> TimeMark {
@@ -96,6 +110,11 @@ impl Store {
     pub async fn clusters(&self) -> Result<Vec<ClusterId>, Refusal> {
         let listed = self.request("list", &Path::default(), self.objects.list_with_delimiter(None)).await?;
         Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename()?.parse().ok()).collect())
+    }
+
+    /// The directory of the cluster's descriptors, if the store is a directory without it.
+    pub async fn missing_backup_directory(&self, cluster: ClusterId) -> Option<PathBuf> {
+        self.missing_directory(&Path::from(format!("{cluster}/{DESCRIPTORS}"))).await
     }
 
     pub async fn backups(&self, cluster: ClusterId) -> Result<Listing, Refusal> {
@@ -195,7 +214,11 @@ impl Store {
     }
 
     /// The file is read back, since a store may lose what it has acknowledged.
-    async fn write_framed<M: Message + Default + PartialEq>(&self, path: &Path, message: &M) -> Result<(), Refusal> {
+    pub(crate) async fn write_framed<M: Message + Default + PartialEq>(
+        &self,
+        path: &Path,
+        message: &M,
+    ) -> Result<(), Refusal> {
         self.request("write", path, self.objects.put(path, encode(message).into())).await?;
         if self.read_framed::<M>(path).await? != *message {
             return Err(self.damage(path, "it is not what was written"));
@@ -203,7 +226,7 @@ impl Store {
         Ok(())
     }
 
-    async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Refusal> {
+    pub(crate) async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Refusal> {
         let bytes = self.request("read", path, async { self.objects.get(path).await?.bytes().await }).await?;
         let (version, payload) = unframe(&bytes).ok_or_else(|| self.damage(path, "its checksum is wrong"))?;
         if version != BACKUP_FORMAT_VERSION {

@@ -1,5 +1,6 @@
-//! Decides which backups expire, and deletes the objects that no backup names (R36).
+//! Decides which backups expire, and deletes the objects that no backup names (R36, R45).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -9,7 +10,8 @@ use meridian_proto::wire::BackupRoll;
 use meridian_proto::{ClusterId, Refusal, TimeUs};
 use object_store::path::Path;
 
-use crate::backups::{Backup, objects_of};
+use crate::backups::{Backup, Listing, objects_of};
+use crate::claims::{BackupOwnership, NumberClaim};
 use crate::objects::{objects_path, path_of};
 use crate::store::{Store, failure};
 
@@ -28,6 +30,9 @@ pub struct Garbage {
     upto: u64,
     paths: Vec<Path>,
     late: Vec<u64>,
+    /// The claims of numbers of which nothing is left.
+    claims: Vec<NumberClaim>,
+    ownership: BackupOwnership,
     pub bytes: u64,
 }
 
@@ -47,9 +52,16 @@ impl Retention {
 impl Store {
     /// Finds the garbage among the objects with numbers up to `upto`, and writes the roll of that number. The backup
     /// `needed` must be among those found. Any failed read ends the search.
-    pub async fn find_garbage(&self, cluster: ClusterId, upto: u64, needed: Option<u64>) -> Result<Garbage, Refusal> {
+    pub async fn find_garbage(
+        &self,
+        cluster: ClusterId,
+        upto: u64,
+        needed: Option<u64>,
+        ownership: &BackupOwnership,
+    ) -> Result<Garbage, Refusal> {
+        let is_collected = |number: u64| number <= upto && ownership.is_exclusive(number);
         let mut sizes = self.inventory(cluster).await?.sizes;
-        sizes.retain(|path, _| number_of(path).is_some_and(|number| number <= upto));
+        sizes.retain(|path, _| number_of(path).is_some_and(is_collected));
         let mut listing = self.backups_below(cluster, upto).await?;
         if let Some((number, refusal)) = listing.unreadable.pop() {
             let name = Backup::default_name(number);
@@ -58,17 +70,32 @@ impl Store {
         if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|of| of.number() != *needed)) {
             return Err(failure(DATA_CORRUPTED, format!("{} does not list backup {needed}", self.url)));
         }
+        let (timelines, mut in_use) = (&ownership.timelines, BTreeSet::new());
         for backup in &listing.backups {
+            // A backup of another timeline names no exclusive object, and may be dropped while it is read.
+            if timelines.is_forked() && backup.is_foreign_to(&timelines.own) {
+                continue;
+            }
             let contents = self.contents(backup).await?;
             for object in contents.images.iter().flat_map(objects_of).chain(&backup.descriptor.contents) {
                 sizes.remove(&path_of(cluster, object));
+                in_use.insert(object.number);
             }
         }
+        listing.rolls.retain(|number| is_collected(*number));
         // The roll comes before the caller confirms its lease, so every later backup sees it.
-        let roll = BackupRoll { numbers: listing.backups.iter().map(Backup::number).collect() };
-        self.write_roll(cluster, upto, &roll, &listing.rolls).await?;
-        let bytes = sizes.values().sum();
-        Ok(Garbage { cluster, upto, paths: sizes.into_keys().collect(), late: listing.late, bytes })
+        self.write_roll(cluster, upto, &roll_of(&listing, ownership), &listing.rolls).await?;
+        let is_spent =
+            |claim: &NumberClaim| claim.number < upto && is_collected(claim.number) && !in_use.contains(&claim.number);
+        Ok(Garbage {
+            cluster,
+            upto,
+            bytes: sizes.values().sum(),
+            paths: sizes.into_keys().collect(),
+            late: listing.late.into_iter().filter(|number| ownership.is_exclusive(*number)).collect(),
+            claims: ownership.claims.iter().copied().filter(is_spent).collect(),
+            ownership: ownership.clone(),
+        })
     }
 
     /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.
@@ -79,9 +106,12 @@ impl Store {
         let folder = objects_path(garbage.cluster);
         let mut deleted = self.objects.delete_stream(stream::iter(garbage.paths).map(Ok).boxed());
         while self.request("delete in", &folder, deleted.try_next()).await?.is_some() {}
+        for claim in garbage.claims {
+            self.delete_claim(garbage.cluster, claim).await?;
+        }
         if let Some(root) = &self.folder {
             let objects = root.join(folder.as_ref());
-            let swept = tokio::task::spawn_blocking(move || sweep(&objects, garbage.upto));
+            let swept = tokio::task::spawn_blocking(move || sweep(&objects, garbage.upto, &garbage.ownership));
             // The next collector tries again.
             let _ = tokio::time::timeout(self.timeout, swept).await;
         }
@@ -89,15 +119,28 @@ impl Store {
     }
 }
 
+/// The backups that were found, and those that other timelines may still be taking.
+fn roll_of(listing: &Listing, ownership: &BackupOwnership) -> BackupRoll {
+    let claimed = ownership.claims.iter().filter(|claim| !ownership.timelines.is_exclusive(Some(claim.origin)));
+    let running = claimed.map(|claim| claim.number).filter(|number| !listing.late.contains(number));
+    let numbers: BTreeSet<u64> = listing.backups.iter().map(Backup::number).chain(running).collect();
+    BackupRoll { numbers: numbers.into_iter().collect() }
+}
+
 fn number_of(object: &Path) -> Option<u64> {
     object.parts().nth(2)?.as_ref().parse().ok()
 }
 
 /// Removes empty folders, and the half-written files of killed nodes, which no listing shows.
-fn sweep(objects: &std::path::Path, upto: u64) -> std::io::Result<()> {
+fn sweep(objects: &std::path::Path, upto: u64, ownership: &BackupOwnership) -> std::io::Result<()> {
     for folder in std::fs::read_dir(objects)? {
         let folder = folder?;
-        if folder.file_name().to_string_lossy().parse().is_ok_and(|number: u64| number <= upto) {
+        if folder
+            .file_name()
+            .to_string_lossy()
+            .parse()
+            .is_ok_and(|number: u64| number <= upto && ownership.is_exclusive(number))
+        {
             for file in std::fs::read_dir(folder.path())? {
                 let file = file?;
                 if file.file_name().to_string_lossy().contains('#') {

@@ -3,7 +3,7 @@
 //! A `location` says where a `store` is. `objects` never change, and are checked against their SHA-256 when they are
 //! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes
 //! the objects that no backup names. docs/internals/format/backup.md describes the bytes. `tier` has the segments of
-//! old chunks.
+//! old chunks. `timelines` and `claims` keep a cluster and the copies of its directories apart.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -12,6 +12,8 @@ mod store;
 mod location;
 mod objects;
 mod backups;
+mod timelines;
+mod claims;
 mod verify;
 mod collector;
 
@@ -20,9 +22,10 @@ mod tier;
 mod tests;
 
 pub use backups::{BACKUP_FORMAT_VERSION, Backup, Listing, objects_of};
+pub use claims::{BackupOwnership, NumberClaim};
 pub use collector::{Garbage, Retention};
 pub use location::{Credentials, Location, Locations, S3Options, Url};
 pub use objects::{Download, Inventory, Upload};
 pub use store::Store;
-pub use tier::TierObject;
+pub use tier::{ListedObject, TierObject};
 pub use verify::Depth;

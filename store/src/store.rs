@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FILE};
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
 use crate::shared_disk::{IsBusy, SharedDisk};
 
@@ -70,6 +70,19 @@ impl Store {
             each(object);
         }
         Ok(())
+    }
+
+    /// Writes a file whose name says everything.
+    pub(crate) async fn write_empty(&self, path: &Path) -> Result<(), Refusal> {
+        self.request("write", path, self.objects.put(path, PutPayload::new())).await.map(drop)
+    }
+
+    /// The directory of a path, if the store is a directory that lacks it, as when a share is not mounted.
+    pub(crate) async fn missing_directory(&self, path: &Path) -> Option<PathBuf> {
+        let directory = self.folder.as_ref()?.join(path.as_ref());
+        let asked = directory.clone();
+        let found = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || asked.is_dir())).await;
+        (!matches!(found, Ok(Ok(true)))).then_some(directory)
     }
 
     pub(crate) fn damage(&self, path: &Path, reason: &str) -> Refusal {

@@ -1,5 +1,7 @@
 //! The segments of tiered chunks, under `cluster/tier/chunk/number` (R40). They have checksums of their own.
+//! The origin of each is in the name of an empty file under `cluster/tier/origins` (R44).
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -7,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::timeline::TimelinePoint;
 use meridian_proto::wire::StoredObject;
 use meridian_proto::{ChunkId, ClusterId, Refusal, SegmentId};
 use object_store::ObjectStoreExt;
@@ -25,10 +28,18 @@ pub struct TierObject {
     pub segment: SegmentId,
 }
 
+/// An object, or the origin that a failed upload has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedObject {
+    pub object: TierObject,
+    /// `None` for an object of 0.2.0.
+    pub origin: Option<TimelinePoint>,
+}
+
 impl Store {
-    #[must_use]
-    pub fn upload_tiered(&self, object: TierObject) -> Upload {
-        self.upload_to(object.path(), StoredObject::default())
+    pub async fn upload_tiered(&self, object: TierObject, origin: TimelinePoint) -> Result<Upload, Refusal> {
+        self.write_empty(&object.origin_path(origin)).await?;
+        Ok(self.upload_to(object.path(), StoredObject::default()))
     }
 
     /// A range of an object that must have `bytes` in all.
@@ -52,19 +63,30 @@ impl Store {
             Ok(found) if found.size == bytes => Ok(()),
             Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
             Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
-            Err(_) if self.lacks_folder(object.cluster).await => Err(self.no_folder(object.cluster)),
+            Err(_) if self.missing_directory(&root(object.cluster)).await.is_some() => {
+                Err(self.no_folder(object.cluster))
+            }
             Err(_) => Err(failure(DATA_CORRUPTED, format!("{}/{path} is missing", self.url))),
         }
     }
 
-    pub async fn list_tiered(&self, cluster: ClusterId) -> Result<Vec<TierObject>, Refusal> {
-        let mut objects = Vec::new();
-        self.list(&root(cluster), |found| objects.extend(TierObject::at(cluster, &found.location))).await?;
-        Ok(objects)
+    pub async fn list_tiered(&self, cluster: ClusterId) -> Result<Vec<ListedObject>, Refusal> {
+        let mut listed = BTreeMap::new();
+        self.list(&root(cluster), |file| {
+            if let Some(object) = TierObject::at(cluster, &file.location) {
+                listed.entry((object.chunk, object.segment)).or_insert(ListedObject { object, origin: None });
+            } else if let Some((object, origin)) = TierObject::with_origin_at(cluster, &file.location) {
+                listed.insert((object.chunk, object.segment), ListedObject { object, origin: Some(origin) });
+            }
+        })
+        .await?;
+        Ok(listed.into_values().collect())
     }
 
-    pub async fn delete_tiered(&self, object: TierObject) -> Result<(), Refusal> {
-        self.delete(&object.path()).await
+    pub async fn delete_tiered(&self, ListedObject { object, origin }: ListedObject) -> Result<(), Refusal> {
+        self.delete(&object.path()).await?;
+        let Some(origin) = origin else { return Ok(()) };
+        self.delete(&object.origin_path(origin)).await
     }
 
     /// Removes the half-written files of killed nodes and the empty folders, if they are older than `age`.
@@ -74,14 +96,15 @@ impl Store {
         let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&folder, age))).await;
     }
 
-    /// Makes sure that a folder has the cluster's tier. Only a node that has never seen the tier may create it: a write
-    /// into the mount point of a missing share would hide the only copy of its rows. `seen` is the file that tells.
-    pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf) -> Result<(), Refusal> {
+    /// Makes sure that a folder has the cluster's tier. A write into the mount point of a missing share would hide
+    /// the only copy of its rows. So the tier is created only if it `is_new` to the catalog, and the node lacks the
+    /// file `seen`.
+    pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf, is_new: bool) -> Result<(), Refusal> {
         let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else {
             return Ok(());
         };
         let check = move || {
-            if !seen.try_exists()? {
+            if (is_new || folder.is_dir()) && !seen.try_exists()? {
                 std::fs::create_dir_all(&folder)?;
                 folder.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())?;
                 File::create(&seen)?;
@@ -99,18 +122,23 @@ impl Store {
     fn no_folder(&self, cluster: ClusterId) -> Refusal {
         failure(IO_ERROR, format!("{} has no folder {}", self.url, root(cluster)))
     }
-
-    /// Whether this is a folder without any tier of the cluster, as when a share is not mounted.
-    async fn lacks_folder(&self, cluster: ClusterId) -> bool {
-        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return false };
-        let looked = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || folder.is_dir())).await;
-        !matches!(looked, Ok(Ok(true)))
-    }
 }
 
 impl TierObject {
     fn path(self) -> Path {
         Path::from(format!("{}/{}/{:016x}.seg", root(self.cluster), self.chunk, self.segment.0))
+    }
+
+    fn origin_path(self, origin: TimelinePoint) -> Path {
+        Path::from(format!("{}/origins/{}-{:016x}-{origin}", root(self.cluster), self.chunk, self.segment.0))
+    }
+
+    fn with_origin_at(cluster: ClusterId, path: &Path) -> Option<(Self, TimelinePoint)> {
+        let mut parts = path.filename()?.splitn(3, '-');
+        let chunk = ChunkId(parts.next()?.parse().ok()?);
+        let segment = SegmentId(u64::from_str_radix(parts.next()?, 16).ok()?);
+        let (object, origin) = (Self { cluster, chunk, segment }, TimelinePoint::parse(parts.next()?)?);
+        (object.origin_path(origin) == *path).then_some((object, origin))
     }
 
     /// `None` for a path that no node has written.
@@ -131,7 +159,7 @@ fn sweep(root: &std::path::Path, age: Duration) -> std::io::Result<()> {
     };
     for folder in std::fs::read_dir(root)?.flatten().filter(is_old) {
         for file in std::fs::read_dir(folder.path()).into_iter().flatten().flatten() {
-            if file.file_name().to_string_lossy().contains(".seg#") && is_old(&file) {
+            if file.file_name().to_string_lossy().contains('#') && is_old(&file) {
                 std::fs::remove_file(file.path())?;
             }
         }

@@ -12,6 +12,7 @@ use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
+use meridian_proto::timeline::TIER_ANNOUNCEMENT;
 use x509_certificate::X509Certificate;
 use x509_certificate::rfc3280::AttributeTypeAndValue;
 
@@ -110,6 +111,7 @@ impl Subject {
             | Command::ForgetChunks { .. }
             | Command::AllocateChunks { .. }
             | Command::AllocateProducer => true,
+            Command::SetSetting { name, .. } => name == TIER_ANNOUNCEMENT,
             // Rows of a transaction with a lost outcome are set aside in such a table.
             Command::CreateTable(create) => create.name.starts_with("undecided_"),
             _ => false,

@@ -20,6 +20,7 @@ use meridian_proto::object::{Comment, Object};
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 use meridian_proto::role::{Access, BOOTSTRAP, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
+use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, Slot, StartMark,
@@ -239,6 +240,11 @@ impl CatalogView {
     #[must_use]
     pub fn era_at(&self, version: CatalogVersion) -> StartMark {
         era::at(&self.settings, version)
+    }
+
+    #[must_use]
+    pub fn timeline(&self) -> CatalogTimeline {
+        era::timeline(&self.settings, self.version)
     }
 
     /// All objects, by oid.

@@ -10,6 +10,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_client::cluster::channel::Traffic;
 use meridian_client::cluster::data::is_dead;
 use meridian_engine::{CopyPart, Shard};
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::copy_part::Part;
 use meridian_proto::{ChunkId, Epoch, Lsn, NodeId, Refusal, Ts, wire};
 use prost::Message;
@@ -26,6 +27,7 @@ use super::throttle::Throttle;
 use crate::bridge::Lane;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, chunk_ref};
+use crate::tier::find_on;
 
 /// Copies that a node receives at a time. Further senders wait.
 const ARRIVALS_MAX: usize = 4;
@@ -127,6 +129,7 @@ impl Copies {
 
     async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
         let local = self.peers.roles.locate(&self.peers.view(), chunk).await?;
+        self.check_objects(&local, to).await?;
         // The follower deletes its older replica first. That replica may have the last intact copy of a rotten page.
         if local.chunk.in_sync.len() == 1 {
             verify(&local, &Throttle::new(0)).await?;
@@ -134,8 +137,13 @@ impl Copies {
         let (mut client, envelope) = (self.peers.client(to, Traffic::Copies)?, self.peers.envelope(to));
         let ((sender, parts), (stream, body)) = (flume::bounded(1), mpsc::channel(1));
         let read = local.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
+        let source = &local;
         let forward = async move {
             while let Ok((part, progress)) = parts.recv_async().await {
+                // A round may have tiered the chunk during the copy.
+                if matches!(part, Part::Manifest(_)) {
+                    self.check_objects(source, to).await?;
+                }
                 let part = wire::CopyPart { part: Some(part) };
                 self.sent.pass(part.encoded_len() as u64).await;
                 if stream.send(part).await.is_err() {
@@ -147,6 +155,22 @@ impl Copies {
         };
         let call = async move { client.copy_chunk(ReceiverStream::new(body)).await.map_err(Refusal::from_status) };
         try_join3(read, forward, call).await.map(drop)
+    }
+
+    /// Refuses a follower that does not find the objects which this node finds (R39). An object that is lost for all
+    /// nodes must not keep the chunk's other rows from being repaired.
+    async fn check_objects(&self, local: &LocalChunk, to: NodeId) -> Result<(), Refusal> {
+        let (cluster, id) = (&self.peers.cluster, local.chunk.id);
+        let objects =
+            local.shard.call(Lane::Control, move |shard: Shard| async move { shard.tiered_objects(id) }).await?;
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let Err(refusal) = find_on(cluster, to, id, &objects).await else { return Ok(()) };
+        match find_on(cluster, self.peers.node, id, &objects).await {
+            Err(own) if own.sqlstate() == OBJECT_NOT_IN_PREREQUISITE_STATE => Ok(()),
+            _ => Err(refusal),
+        }
     }
 
     pub async fn receive(&self, mut parts: Streaming<wire::CopyPart>) -> Result<(), Refusal> {

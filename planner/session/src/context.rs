@@ -66,7 +66,7 @@ pub struct GatewayContext {
     pub cluster: Cluster,
     pub transactions: Transactions,
     pub node: NodeId,
-    pub(crate) backups: Arc<Runner>,
+    pub backups: Arc<Runner>,
     pub runtime: Arc<RuntimeEnv>,
     /// Functions, options and rules that all statements start with.
     pub(crate) base: Arc<SessionState>,

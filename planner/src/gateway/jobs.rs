@@ -33,6 +33,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken, drain: Duration) {
     let mut tasks = JoinSet::new();
     tokio::select! {
+        () = context.backups.announce_start().then(|()| std::future::pending::<()>()) => {}
         () = follow_leases(&context, &mut tasks, &closing) => {}
         () = async { closing.cancelled().await; sleep(drain).await } => {}
     }

@@ -170,7 +170,9 @@ async fn backups_share_what_has_not_changed_and_are_dropped_alone() {
     sql.run("CALL restore_table('t', 'copy', 'second')").await;
     assert_eq!(sql.rows("SELECT * FROM copy ORDER BY 1").await, sql.rows("SELECT * FROM t ORDER BY 1").await);
     sql.run("CALL drop_backup('second')").await;
-    assert!(matches!(&folder.files()[..], [roll] if roll.parent().unwrap().ends_with("rolls")));
+    let files = folder.files();
+    let kinds = files.iter().filter_map(|path| path.parent()?.file_name()?.to_str());
+    assert_eq!(kinds.filter(|kind| *kind != "timelines").collect::<Vec<_>>(), ["claims", "rolls"]);
 }
 
 #[tokio::test]

@@ -62,7 +62,10 @@ async fn a_damaged_or_newer_descriptor_is_reported_and_stops_the_collector() {
         let listing = store.backups(CLUSTER).await.unwrap();
         assert_eq!((listing.backups.len(), listing.last_number()), (0, number));
         assert_eq!(listing.unreadable.last().unwrap().1.sqlstate(), sqlstate);
-        assert_eq!(store.find_garbage(CLUSTER, number, None).await.unwrap_err().sqlstate(), sqlstate);
+        assert_eq!(
+            store.find_garbage(CLUSTER, number, None, &Default::default()).await.unwrap_err().sqlstate(),
+            sqlstate
+        );
     };
     for at in 0..sound.len() {
         let mut damaged = sound.clone();

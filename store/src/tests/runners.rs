@@ -153,8 +153,14 @@ impl World {
         let mut faulty = self.faulty.clone();
         faulty.hides_failed_reads = self.scope.bug == Some(Bug::FailedReadIgnored);
         let (store, ignores_upto) = (faulty.store(), self.scope.bug == Some(Bug::UptoIgnored));
-        let garbage =
-            store.find_garbage(CLUSTER, if ignores_upto { lease + RUNNERS as u64 } else { lease }, needed).await?;
+        let garbage = store
+            .find_garbage(
+                CLUSTER,
+                if ignores_upto { lease + RUNNERS as u64 } else { lease },
+                needed,
+                &Default::default(),
+            )
+            .await?;
         if !ignores_upto {
             self.confirm(lease).await?;
         }

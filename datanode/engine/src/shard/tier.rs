@@ -127,6 +127,20 @@ impl<D: Disk> Shard<D> {
         self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().is_tiered())
     }
 
+    /// Whether the replica has a tier record with objects, applied or not.
+    #[must_use]
+    pub fn names_objects(&self, id: ChunkId) -> bool {
+        self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().replica.named_objects().next().is_some())
+    }
+
+    /// The objects that a scan of the chunk reads.
+    pub fn tiered_objects(&self, id: ChunkId) -> Result<Vec<Object>, Refusal> {
+        let chunk = self.inner().chunk(id)?;
+        let state = chunk.state.borrow();
+        let objects = state.segments.iter().filter(|segment| segment.stored.is_object());
+        Ok(objects.map(|segment| object_of(id, &segment.stored)).collect())
+    }
+
     /// Begins to fetch the ends of the objects that a scan of the chunk will open.
     pub fn prefetch(&self, id: ChunkId) {
         let Some(objects) = &self.inner().options.objects else { return };

@@ -32,11 +32,12 @@ pub(super) async fn backup_rows(catalog: StatementCatalog) -> Result<Vec<Row>, S
     let Some(backups) = backups else { return Ok(Vec::new()) };
     let (own, listed) = (backups.runner.cluster_id().await?, backups.runner.list().await?);
     listed.unreadable.iter().for_each(|(_, refusal)| backups.warn(refusal));
+    let timeline = backups.runner.timeline().await?;
     let row = |backup: &Backup| {
         vec![
             text(backup.name()),
             text(backup.cluster.to_string()),
-            (backup.cluster == own).into(),
+            (backup.cluster == own && !backup.is_foreign_to(&timeline)).into(),
             count(backup.number()),
             time(backup.cut().time),
             time(TimeUs(backup.descriptor.finished)),

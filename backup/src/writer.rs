@@ -1,0 +1,157 @@
+//! The right to change the store of backups. A lease excludes the cluster's other access nodes (R34), and the claim of
+//! the lease's number keeps the cluster's other timelines apart (R45).
+
+use std::time::Duration;
+
+use meridian_proto::command::Command;
+use meridian_proto::sqlstate::IO_ERROR;
+use meridian_proto::timeline::CatalogTimeline;
+use meridian_proto::transfer::{Floors, LAST_BACKUP, TransferKind};
+use meridian_proto::{ClusterId, Refusal};
+use meridian_store::{BackupOwnership, Listing, NumberClaim, Store, Url};
+use tracing::{debug, warn};
+
+use crate::lease::Lease;
+use crate::runner::{Runner, deadline, with_hint};
+
+/// The setting with the number of the last complete backup and the URL of its store.
+const LAST_STORE: &str = "backup.store";
+/// Numbers that a writer tries. It loses one only to another timeline that begins at the same moment.
+const CLAIMS_MAX: u64 = 16;
+/// Pause before a starting node repeats its announcement.
+const ANNOUNCE_AGAIN: Duration = Duration::from_secs(10);
+
+pub(crate) struct StoreWriter<'a> {
+    pub runner: &'a Runner,
+    pub store: Store,
+    pub cluster: ClusterId,
+    pub lease: Lease,
+    pub ownership: BackupOwnership,
+    /// The backups of all timelines, as they were after the claim.
+    pub listing: Listing,
+    claim: NumberClaim,
+}
+
+impl Runner {
+    /// Waits for the turn to write. The caller ends the writer's lease.
+    pub(crate) async fn store_writer(&self, kind: TransferKind, name: &str) -> Result<StoreWriter<'_>, Refusal> {
+        let (store, cluster) = self.open_mounted().await?;
+        let mut skipped = 0;
+        for attempt in 0..CLAIMS_MAX {
+            let claimed = store.claims(cluster).await?.last().map_or(0, |claim| claim.number);
+            let last = store.backups(cluster).await?.last_number().max(claimed);
+            let lease = self.lease(kind, last + skipped, name, Floors::default()).await?;
+            let timeline = self.cluster.catalog.current().timeline();
+            let claim = NumberClaim { number: lease.number, origin: timeline.tip() };
+            let (store, ownership, listing) = (store.clone(), BackupOwnership::default(), Listing::default());
+            let mut writer = StoreWriter { runner: self, store, cluster, lease, ownership, listing, claim };
+            let is_claimed = writer.try_claim(&timeline).await;
+            if matches!(is_claimed, Ok(true)) {
+                return Ok(writer);
+            }
+            writer.lease.end().await;
+            is_claimed?;
+            // Two timelines in step would collide again, but the random marks of their eras differ.
+            skipped = (claim.origin.era.0 >> attempt) & 1;
+        }
+        Err(Refusal::Unavailable(format!("another timeline of this cluster keeps writing to {}", store.url())))
+    }
+
+    /// Announces the timeline of a starting node, so that a copy made before this start spares the shared backups.
+    pub async fn announce_start(&self) {
+        if self.locations.backup.is_none() {
+            return;
+        }
+        while let Err(error) = self.try_announce().await {
+            debug!(%error, "the timeline is not announced in the store of backups yet");
+            tokio::time::sleep(ANNOUNCE_AGAIN).await;
+        }
+    }
+
+    async fn try_announce(&self) -> Result<(), Refusal> {
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        let (store, cluster) = self.open_mounted().await?;
+        if view.setting(LAST_BACKUP).is_some() {
+            store.announce(cluster, &view.timeline()).await?;
+        }
+        if store.timelines(cluster, self.timeline()).await?.is_forked() {
+            warn!("{}", store.fork_warning(cluster));
+        }
+        Ok(())
+    }
+
+    /// Refuses a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
+    async fn open_mounted(&self) -> Result<(Store, ClusterId), Refusal> {
+        let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
+        let has_backups = self.cluster.confirmed_view(deadline()).await?.setting(LAST_BACKUP).is_some();
+        let is_same_store = self.last_store().is_none_or(|(_, url)| url == store.url());
+        if has_backups
+            && is_same_store
+            && let Some(directory) = store.missing_backup_directory(cluster).await
+        {
+            let message = format!("{} lacks the earlier backups of this cluster", store.url());
+            let hint = format!(
+                "Mount the share. If the store is meant to be empty, create the directory {}.",
+                directory.display()
+            );
+            return Err(with_hint(IO_ERROR, message, hint));
+        }
+        Ok((store, cluster))
+    }
+
+    fn last_store(&self) -> Option<(u64, String)> {
+        let view = self.cluster.catalog.current();
+        let (number, url) = view.setting(LAST_STORE)?.split_once(' ')?;
+        Some((number.parse().ok()?, url.to_owned()))
+    }
+}
+
+impl StoreWriter<'_> {
+    /// Every timeline writes before it lists, so at least one of two sees the other's claim.
+    async fn try_claim(&mut self, timeline: &CatalogTimeline) -> Result<bool, Refusal> {
+        let (store, cluster, own) = (&self.store, self.cluster, self.claim);
+        store.announce(cluster, timeline).await?;
+        store.write_claim(cluster, own).await?;
+        let claims = store.claims(cluster).await?;
+        self.listing = store.backups(cluster).await?;
+        let is_overtaken = claims.iter().any(|claim| *claim != own && claim.number >= own.number);
+        if is_overtaken || self.listing.last_number() >= own.number {
+            return store.delete_claim(cluster, own).await.map(|()| false);
+        }
+        self.ownership = BackupOwnership { claims, timelines: store.timelines(cluster, self.runner.timeline()).await? };
+        Ok(true)
+    }
+
+    /// Succeeds only if the lease stands, and no running copy of the cluster takes this writer's number for its own.
+    /// Returns a timeline whose tip no copy has that was made before this call.
+    pub async fn confirm(&mut self) -> Result<CatalogTimeline, Refusal> {
+        self.lease.confirm().await?;
+        let timeline = self.runner.cluster.catalog.current().timeline();
+        self.store.announce(self.cluster, &timeline).await?;
+        self.ownership.timelines = self.store.timelines(self.cluster, self.runner.timeline()).await?;
+        if !self.ownership.timelines.is_after_forks(self.claim.origin) {
+            let reason = "a copy of this cluster was started while the store of backups was being changed";
+            return Err(Refusal::Unavailable(reason.to_owned()));
+        }
+        Ok(timeline)
+    }
+
+    /// Remembers where the backup has gone. Without the note a later backup only takes the store for the former one.
+    pub async fn note_store(&self) {
+        let value = Some(format!("{} {}", self.lease.number, self.store.url()));
+        let command = Command::SetSetting { name: LAST_STORE.to_owned(), value };
+        if let Err(error) = self.runner.cluster.meta.propose(command, deadline()).await {
+            warn!(%error, "the store of the last backup is not noted");
+        }
+    }
+
+    /// The ways in which the store is not as this cluster has left it.
+    pub fn warnings(&self) -> Vec<String> {
+        let forked = self.ownership.timelines.is_forked().then(|| self.store.fork_warning(self.cluster));
+        let lacking = self.runner.last_store().filter(|(number, _)| *number > self.listing.last_number());
+        let lacking = lacking.map(|(number, url)| {
+            format!("{} lacks this cluster's last backup, number {number}, which went to {url}", self.store.url())
+        });
+        forked.into_iter().chain(lacking).collect()
+    }
+}
