@@ -1,6 +1,7 @@
 //! `meridian cluster` and `meridian node`: asks the access nodes of a running cluster.
 
 mod moves;
+mod left_out;
 mod survey;
 mod recover;
 mod safety;

@@ -97,6 +97,7 @@ mod table_locks;
 mod tiering;
 mod time_modifiers;
 mod time_zones;
+mod timelines;
 mod transactions;
 mod types;
 mod upgrades;

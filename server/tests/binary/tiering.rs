@@ -41,7 +41,7 @@ impl Tier {
 }
 
 /// Files may go while they are listed.
-fn segments_in(folder: &Path) -> BTreeSet<PathBuf> {
+pub fn segments_in(folder: &Path) -> BTreeSet<PathBuf> {
     let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let of = |path: PathBuf| {
         if path.extension().is_some_and(|end| end == "seg") { [path].into() } else { segments_in(&path) }

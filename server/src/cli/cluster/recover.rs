@@ -28,7 +28,7 @@ pub const EXAMPLES: &str = "\
 data nodes if it has both roles. The data nodes must run. If the command is interrupted, repeat it.
 
 Examples:
-  meridian cluster recover --cluster 10.0.0.1:5435 --data-nodes 10.0.0.4:5435
+  meridian cluster recover --cluster 10.0.0.1:5435 --data-nodes 10.0.0.4:5435,10.0.0.5:5435
   meridian cluster recover --cluster 10.0.0.1:5435 --data-nodes 10.0.0.4:5435 --without dn3 --yes";
 
 /// Longest wait for a group to show a quorum. An election takes up to 2 s.
@@ -41,7 +41,7 @@ const RESTART_WAIT: Duration = Duration::from_secs(120);
 pub struct RecoverArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Node-to-node addresses of data nodes, separated by commas: at least one, and each that has moved
+    /// Node-to-node addresses of all data nodes, separated by commas; others are found only if a named one knows them
     #[arg(long, value_name = "ADDRESSES", required = true, value_delimiter = ',', value_parser = parse_address)]
     data_nodes: Vec<String>,
     /// Names of data nodes that are lost for good, separated by commas
@@ -124,7 +124,8 @@ impl Recovery<'_> {
     }
 
     async fn check_group_is_lost(&self, survey: &Survey) -> Result<(), Failure> {
-        let listed = survey.view.nodes().filter(|node| node.role == NodeRole::Access).map(|node| &node.address);
+        let view = survey.replaced.as_ref().unwrap_or(&survey.view);
+        let listed = view.nodes().filter(|node| node.role == NodeRole::Access).map(|node| &node.address);
         let founded = survey.fences().filter_map(|fence| fence.group.as_ref()).map(|group| &group.address);
         let addresses: BTreeSet<&String> = listed.chain(founded).collect();
         let quorums =
@@ -238,6 +239,12 @@ impl Recovery<'_> {
             Some((found.ok().filter(|found| found.cluster_id == founder.cluster_id)?.node, address))
         }));
         let found: Vec<(u64, String)> = found.await.into_iter().flatten().collect();
+        if let Some((id, address)) = found.iter().find(|(id, _)| founder.data_nodes.iter().all(|node| node.id != *id)) {
+            return Err(Failure::failed(format!(
+                "node {id} at {address} is not part of the recovered cluster; if it was left out by mistake, stop the \
+                 access nodes and repeat with an empty one, otherwise leave it out of --data-nodes"
+            )));
+        }
         let directed = founder.data_nodes.iter().map(|node| async {
             let address = found.iter().find(|(id, _)| *id == node.id).map_or(&node.address, |(_, address)| address);
             let request = wire::DirectRequest { group: Some(group.clone()) };

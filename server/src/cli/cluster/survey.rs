@@ -8,13 +8,14 @@ use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_client::cluster::{CatalogView, Channels};
 use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
 use meridian_proto::era::{self, Recovered};
+use meridian_proto::timeline::TimelinePoint;
 use meridian_proto::wire::recovery_client::RecoveryClient;
-use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Refusal, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Refusal, StartMark, TimeUs, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::ClusterArgs;
+use super::{ClusterArgs, left_out};
 use crate::cli::table::Table;
 use crate::failure::Failure;
 
@@ -23,6 +24,13 @@ pub const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Time that a node which is to be given up has to show that it runs.
 const SILENCE_WAIT: Duration = Duration::from_secs(3);
+
+const UNLISTED_NOTE: &str = "\nA data node that joined after these catalogs were received is not listed. If one is \
+                             missing, do not go on: add its address to --data-nodes.\n";
+
+const REPLACED_NOTE: &str = "\nAn earlier recovery has left out a data node, whose catalog is taken now. Rows written \
+                             since that recovery stay. Its changes of names, views, routines, roles, privileges and \
+                             jobs are lost.\n";
 
 /// The way to the nodes.
 pub struct Caller<'a> {
@@ -42,6 +50,8 @@ pub struct Survey {
     pub cluster_id: String,
     pub witnesses: BTreeMap<NodeId, Witness>,
     pub view: CatalogView,
+    /// The catalog of an earlier recovery that has left out a data node, if `view` takes its place.
+    pub replaced: Option<CatalogView>,
     /// The data nodes that this recovery gives up, or that an earlier one has.
     pub given_up: Vec<NodeId>,
 }
@@ -61,6 +71,20 @@ impl Caller<'_> {
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
+    }
+
+    /// The newest view of these nodes, if any has one.
+    async fn newest_view(&self, witnesses: Vec<&Witness>) -> Result<Option<CatalogView>, Failure> {
+        let newest = witnesses.into_iter().max_by_key(|witness| witness.found.view_version);
+        let Some(Witness { address, .. }) = newest.filter(|witness| witness.found.view_version > 0) else {
+            return Ok(None);
+        };
+        let read = async {
+            let whole = self.call(async || self.data_node(address).read_view(wire::ReadViewRequest {}).await);
+            let view = CatalogView::default().apply(&CatalogDelta::try_from(whole.await?)?);
+            view.map_err(|gap| Refusal::Protocol(gap.to_string()))
+        };
+        read.await.map(Some).map_err(|refusal| self.failure("read the catalog", address, &refusal))
     }
 
     pub fn failure(&self, what: &str, address: &str, refusal: &Refusal) -> Failure {
@@ -107,6 +131,12 @@ impl Survey {
                  --data-nodes, or give it up for good with --without {name}"
             )));
         }
+        // The node at such an address may have joined after all views that were read.
+        let is_unknown =
+            |address: &String| addresses.contains(address) && survey.view.nodes().all(|node| node.address != *address);
+        if let Some((address, refusal)) = silent.iter().find(|(address, _)| is_unknown(address)) {
+            return Err(caller.failure("ask the data node", address, refusal));
+        }
         survey.check_silence(caller).await?;
         survey.given_up = survey.absent().map(|node| node.id).collect();
         survey.check(without).map_err(Failure::failed).map(|()| survey)
@@ -145,16 +175,22 @@ impl Survey {
     }
 
     async fn read_newest(&mut self, caller: &Caller<'_>) -> Result<(), Failure> {
-        let newest = self.witnesses.values().max_by_key(|witness| witness.found.view_version);
-        let Some(Witness { address, .. }) = newest.filter(|of| of.found.view_version > self.view.version().0) else {
+        let Some(newest) = caller.newest_view(self.witnesses.values().collect()).await? else { return Ok(()) };
+        let unlisted = self.witnesses.iter().filter(|(id, _)| newest.node(**id).is_none());
+        let missed = caller.newest_view(unlisted.map(|(_, witness)| witness).collect()).await?;
+        let Some(missed) = missed.filter(|missed| left_out::continues_base(missed, &newest)) else {
+            (self.view, self.replaced) = (newest, None);
             return Ok(());
         };
-        let read = async {
-            let whole = caller.call(async || caller.data_node(address).read_view(wire::ReadViewRequest {}).await);
-            let view = CatalogView::default().apply(&CatalogDelta::try_from(whole.await?)?);
-            view.map_err(|gap| Refusal::Protocol(gap.to_string()))
-        };
-        self.view = read.await.map_err(|refusal| caller.failure("read the catalog", address, &refusal))?;
+        self.view = left_out::merge(&missed, &newest).map_err(|difference| {
+            let names: Vec<&str> = newest.data_nodes().map(|node| node.name.as_str()).collect();
+            Failure::failed(format!(
+                "an earlier recovery has left out a data node, and the two catalogs now differ in {difference}; save \
+                 and drop what differs, or give up the nodes of that recovery with --without {}; nothing was changed",
+                names.join(",")
+            ))
+        })?;
+        self.replaced = Some(newest);
         Ok(())
     }
 
@@ -188,13 +224,15 @@ impl Survey {
                 return Err(format!("node {id} at {address} is not part of the cluster; leave it out of --data-nodes"));
             };
             let (name, seen) = (&node.name, CatalogVersion(found.seen_version));
+            let point = TimelinePoint { version: seen, era: StartMark(found.seen_era) };
+            let view = self.replaced.as_ref().filter(|view| view.timeline().contains(point)).unwrap_or(&self.view);
             let doubt = if without.contains(name) {
                 "is to be given up, but still runs".to_owned()
-            } else if seen > version {
+            } else if seen > view.version() {
                 format!("has acted on catalog version {seen}, but the newest readable copy has version {version}")
-            } else if self.view.era_at(seen).0 != found.seen_era {
+            } else if view.era_at(seen) != point.era {
                 "has followed another history of the catalog than the node with the newest copy".to_owned()
-            } else if found.incarnation < node.incarnation.0 {
+            } else if found.incarnation < view.node(*id).unwrap_or(node).incarnation.0 {
                 "runs on an old copy of its folder".to_owned()
             } else {
                 continue;
@@ -218,7 +256,7 @@ impl Survey {
 
     /// What the operator must know before a recovery.
     pub fn findings(&self) -> String {
-        let mut nodes = Table::new(&["data node", "address", "chunks", "catalog version"]);
+        let mut nodes = Table::new(&["data node", "address", "chunks", "catalog version", "received"]);
         for node in self.view.data_nodes() {
             let (address, version) = match self.witnesses.get(&node.id) {
                 Some(Witness { address, found }) if found.view_version == 0 => (address, "none".to_owned()),
@@ -226,12 +264,15 @@ impl Survey {
                 None => (&node.address, "given up".to_owned()),
             };
             let chunks = self.view.chunks_on(node.id).count().to_string();
-            nodes.push(vec![node.name.clone(), address.clone(), chunks, version]);
+            let seen_at = self.witnesses.get(&node.id).map(|witness| witness.found.seen_at).filter(|time| *time > 0);
+            let received = seen_at.map(|time| meridian_backup::tell_time(TimeUs(time))).unwrap_or_default();
+            nodes.push(vec![node.name.clone(), address.clone(), chunks, version, received]);
         }
         let (version, tables, chunks) = (self.view.version(), self.view.tables().count(), self.view.chunks().count());
         let head =
             format!("cluster  {}\ncatalog  version {version}, tables: {tables}, chunks: {chunks}", self.cluster_id);
-        format!("{head}\n\n{nodes}{}", self.losses())
+        let replaced = if self.replaced.is_some() { REPLACED_NOTE } else { "" };
+        format!("{head}\n\n{nodes}{UNLISTED_NOTE}{replaced}{}", self.losses())
     }
 
     fn losses(&self) -> String {
