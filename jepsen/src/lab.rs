@@ -7,6 +7,7 @@ mod bridge;
 mod proxy;
 mod sql;
 mod clock;
+mod fork;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -403,13 +405,26 @@ impl Lab {
     }
 
     fn spawn(&mut self, index: usize) -> Result<(), Error> {
-        let (node, role) = (&self.nodes[index], if index < ACCESS_NODES { "access" } else { "data" });
         let mut command = match &self.network {
             Network::Bridge(bridge) => bridge.program(index, &self.binary),
             Network::Proxies(_) => program(&self.binary),
         };
-        command.args(["start", "--name", &node.name, "--data-dir"]).arg(self.data_dir(index));
-        for (door, port) in [("sql", SQL_PORT), ("cluster", CLUSTER_PORT), ("admin", ADMIN_PORT)] {
+        self.add_start_arguments(&mut command, index, &self.data_dir(index), CLUSTER_PORT);
+        self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
+        let log = File::options().create(true).append(true).open(self.log_path(index))?;
+        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
+        if let Network::Proxies(proxies) = &self.network {
+            proxies.set_process_id(index, child.id());
+        }
+        self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
+        self.set_child(index, Some(Child(child)));
+        Ok(())
+    }
+
+    fn add_start_arguments(&self, command: &mut Command, index: usize, data_dir: &Path, cluster_port: u16) {
+        let (node, role) = (&self.nodes[index], if index < ACCESS_NODES { "access" } else { "data" });
+        command.args(["start", "--name", &node.name, "--data-dir"]).arg(data_dir);
+        for (door, port) in [("sql", SQL_PORT), ("cluster", cluster_port), ("admin", ADMIN_PORT)] {
             command.arg(format!("--{door}-listen={}", node.address(port)));
         }
         command.arg(format!("--cluster-advertise={}", node.advertised));
@@ -423,16 +438,7 @@ impl Lab {
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
         command.envs(node.is_next.then_some((NEXT_RELEASE_VARIABLE, "1")));
         command.arg(format!("--shards={SHARDS}"));
-        self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
         command.args(NODE_FLAGS.split(' ')).args(self.keys.iter().map(|pair| format!("--set={pair}")));
-        let log = File::options().create(true).append(true).open(self.log_path(index))?;
-        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        if let Network::Proxies(proxies) = &self.network {
-            proxies.set_process_id(index, child.id());
-        }
-        self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
-        self.set_child(index, Some(Child(child)));
-        Ok(())
     }
 
     fn set_child(&mut self, node: usize, child: Option<Child>) {

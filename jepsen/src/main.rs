@@ -78,8 +78,9 @@ fn main() -> ExitCode {
 
 fn table(args: &RunArgs) -> Result<bool, Error> {
     let (isolation, all) = (Isolation::enter(), args.settings().nemeses);
-    let alone = all.iter().map(|nemesis| vec![*nemesis]);
-    let runs: Vec<Vec<Nemesis>> = alone.chain((all.len() != 1).then(|| all.clone())).collect();
+    let alone = args.settings().striking().into_iter().map(|nemesis| vec![nemesis]);
+    let runs: Vec<Vec<Nemesis>> =
+        alone.chain((all.len() != 1 || args.settings().striking().is_empty()).then(|| all.clone())).collect();
     let mut reports = Vec::new();
     for nemeses in runs {
         reports.push(args.run(Settings { nemeses, ..args.settings.clone() }, isolation)?);

@@ -6,10 +6,11 @@ use std::time::Duration;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tempfile::TempDir;
 use tokio::time::sleep;
 
 use crate::history::{Fault, seconds};
-use crate::lab::{ACCESS_NODES, Lab, Link, SHARDS, Slowness};
+use crate::lab::{ACCESS_NODES, Lab, Link, SHARDS, Slowness, eventually};
 use crate::settings::{Nemesis, Settings, names};
 use crate::workload::Clients;
 use crate::{Error, describe};
@@ -36,7 +37,7 @@ const BYTES_PER_SECOND: Range<u32> = 50_000..500_000;
 pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
     let random = ChaCha8Rng::seed_from_u64(settings.seed);
     let mut striker = Striker { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
-    let mut nemeses = settings.nemeses.clone();
+    let mut nemeses = settings.striking();
     clients.wait_for_writes(0).await?;
     loop {
         nemeses.shuffle(&mut striker.random);
@@ -88,7 +89,7 @@ impl Striker<'_> {
             Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
             Nemesis::Upgrade => vec![leader, data[0]],
             Nemesis::KillTwo => vec![data[0], data[1]],
-            Nemesis::KillAll => self.lab.members(),
+            Nemesis::KillAll | Nemesis::OldCopy | Nemesis::Clone => self.lab.members(),
             // An access node shows its time and its delay to clients, so even the shortest run strikes one.
             Nemesis::Clock | Nemesis::SlowLink if self.is_first_round => vec![leader, data[0]],
             Nemesis::Clock => match self.random.random_range(0..3) {
@@ -130,6 +131,8 @@ impl Striker<'_> {
             Nemesis::Upgrade => self.upgrade(victims).await?,
             Nemesis::KillTwo => return self.kill_in_turn(victims.chunks(1)).await,
             Nemesis::KillAll => return self.kill_in_turn([victims]).await,
+            Nemesis::OldCopy => return self.run_old_copy(victims).await,
+            Nemesis::Clone => return self.run_clone(victims).await,
             Nemesis::Flap => return self.flap(victims, &others).await,
             Nemesis::AddDrain => return self.replace(victims[0]).await,
         }
@@ -176,6 +179,38 @@ impl Striker<'_> {
         self.hold().await?;
         self.lab.heal()?;
         self.lab.remove(old).await
+    }
+
+    /// The cluster is down meanwhile, so every file that vanishes from the store is the copy's fault.
+    async fn run_old_copy(&mut self, all: &[usize]) -> Result<(), Error> {
+        self.lab.kill(all);
+        let copy = self.copy_and_go_on().await?;
+        self.lab.kill(all);
+        let before = self.lab.stored_files(&["tier", "backups", "objects"]);
+        self.lab.run_copy(copy.path()).await?;
+        if let Some(lost) = before.iter().find(|path| !path.exists()) {
+            return Err(format!("the old copy has deleted {}", lost.display()).into());
+        }
+        self.lab.release_timelines().await
+    }
+
+    async fn run_clone(&mut self, all: &[usize]) -> Result<(), Error> {
+        self.lab.pause(all);
+        let copy = self.copy_and_go_on().await?;
+        self.lab.run_copy(copy.path()).await?;
+        self.lab.release_timelines().await
+    }
+
+    /// Copies the halted cluster, and lets it run until the store knows that it has gone beyond the copy.
+    async fn copy_and_go_on(&mut self) -> Result<TempDir, Error> {
+        let copy = self.lab.copy_directories().await?;
+        self.lab.heal()?;
+        self.lab.wait_whole().await?;
+        self.clients.wait_for_writes(self.clients.now_us()).await?;
+        let before = self.lab.stored_files(&["backups"]);
+        let has_new = || self.lab.stored_files(&["backups"]).iter().any(|path| !before.contains(path));
+        eventually("a backup", async || if has_new() { Ok(()) } else { Err("none is taken".into()) }).await?;
+        Ok(copy)
     }
 
     /// Restarts the victims with their other release, forward or back. Later faults meet the mix.

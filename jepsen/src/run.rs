@@ -22,6 +22,12 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     if settings.nemeses.is_empty() && !settings.is_life() {
         return Err("only --workload life proves something without faults".into());
     }
+    if settings.striking().is_empty() && !settings.is_life() {
+        return Err("old-copy and clone need --workload life".into());
+    }
+    if settings.striking().into_iter().any(Nemesis::runs_copy) && !isolation.is_some_and(Bridge::is_available) {
+        return Err("old-copy and clone need network namespaces; choose others with --nemesis".into());
+    }
     if settings.copies == 1 && settings.nemeses.contains(&Nemesis::Wipe) {
         return Err("one copy cannot survive a wipe; choose others with --nemesis".into());
     }

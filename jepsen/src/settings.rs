@@ -91,6 +91,16 @@ pub enum Nemesis {
     SlowLink,
     /// Stop the leader and a data node in order, and start them as the other of two releases; later finalize
     Upgrade,
+    /// Kill all processes, and run an earlier copy of their directories on the same store; only in `life`
+    OldCopy,
+    /// Run a snapshot of all directories beside the cluster, on the same store; only in `life`
+    Clone,
+}
+
+impl Nemesis {
+    pub fn runs_copy(self) -> bool {
+        matches!(self, Self::OldCopy | Self::Clone)
+    }
 }
 
 impl Workload {
@@ -103,6 +113,11 @@ impl Workload {
 impl Settings {
     pub fn is_life(&self) -> bool {
         self.workloads.contains(&Workload::Life)
+    }
+
+    /// The nemeses that get turns. A copy can harm only through the stores, which only a life has both of.
+    pub fn striking(&self) -> Vec<Nemesis> {
+        self.nemeses.iter().copied().filter(|nemesis| self.is_life() || !nemesis.runs_copy()).collect()
     }
 
     /// The workloads that write rows.

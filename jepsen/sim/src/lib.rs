@@ -7,6 +7,8 @@
 //!
 //! `model` runs two whole shards as replicas, with updates, deletions and purges, beside a model that counts rows.
 //! It also takes backups of them, and restores each one.
+//!
+//! `timelines` starts old copies and clones of a cluster on its store.
 
 pub mod cluster;
 pub mod ledger;
@@ -15,3 +17,4 @@ pub mod seeds;
 pub mod engine;
 pub mod model;
 pub mod steps;
+pub mod timelines;
