@@ -64,6 +64,26 @@ impl Transaction {
         self.send_parts(table, parts, stamp, is_all).await
     }
 
+    /// Sends the tombstones of rows to be staged; [`Self::settle`] waits until they are durable.
+    pub async fn send_tombstones(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        stamp: StatementStamp,
+    ) -> Result<(), Refusal> {
+        self.check_failed()?;
+        if gone.num_rows() == 0 {
+            return Ok(());
+        }
+        self.core.note_snapshot(stamp.snapshot);
+        for (chunk, cell) in self.inner.locate(table, gone, stamp.version).await? {
+            let named = Gone::Named(deleted_rows(table, &cell.rows)?);
+            let (piece, nothing) = (self.core.stage(chunk), RecordBatch::new_empty(table.schema.arrow()));
+            self.start_piece(piece, nothing, Some(named), table.schema.version, stamp).await?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::change`], for rows that the primaries hold. The portions must be locked, and of different chunks.
     pub async fn write_portions(
         &mut self,

@@ -6,6 +6,7 @@ mod unique;
 mod deferral;
 mod replaced;
 mod conversion;
+mod tombstones;
 mod foreign;
 mod upsert;
 mod keys;
@@ -34,6 +35,7 @@ pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Hashes, Watch};
 pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::Replaced;
+pub(crate) use self::tombstones::{may_have_twins, splits_twins};
 use self::unique::RowKeys;
 pub(crate) use self::upsert::{Upsert, learn_types};
 use crate::context::GatewayContext;
@@ -133,7 +135,7 @@ impl ConstraintChecker {
 
     fn at(&self, snapshot: StatementSnapshot) -> Now {
         let (cluster, ts, version) = (&self.gateway.cluster, snapshot.ts, snapshot.version);
-        let own = Some((self.writes.id(), self.command));
+        let own = Some((self.writes.id(), snapshot.unseen));
         let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
         let catalog = StatementCatalog { view: Arc::clone(&snapshot.view), source, ..self.catalog.clone() };

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::twins::Twins;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -16,10 +15,11 @@ use meridian_proto::SqlType;
 use meridian_proto::object::TriggerEvent;
 use tokio_util::sync::CancellationToken;
 
+use super::constraint_checker::may_have_twins;
 use super::decisions::twice;
 use super::insert::BATCH_ROWS;
 use super::rows::RowMaker;
-use super::update_delete::{hashes_of_rows, spare_twins};
+use super::update_delete::hashes_of_rows;
 use crate::dispatch::{Described, learn_all, or_texts};
 use crate::routines::Write;
 use crate::session::Session;
@@ -83,15 +83,15 @@ impl Session {
         let snapshot = &mut snapshot.clone();
         let table = catalog.target(&merge.table)?;
         let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
-        // A volatile condition may pick only some of several equal rows.
-        let mut twins = (decided.is_some() && table.primary_key().is_none()).then(Twins::default);
+        let is_volatile = decided.is_some();
+        let mut known = self.open_mut()?.replaced().cloned().unwrap_or_default();
         let mut decided = decided.into_iter().flatten();
         for change in &merge.matched {
             let mut search = self.search(change, decided.next(), &catalog, parameters, cancel).await?;
             let changed = search.next_portion(usize::MAX).await?;
-            // Equal rows match alike. So a hash in two clauses is a row in both.
+            // Equal rows match alike unless a condition is volatile. So a hash in two clauses is a row in both.
             let hashes = hashes_of_rows(&table, &changed.gone)?;
-            if search.has_repeated || hashes.iter().any(|hash| affected.contains(hash)) {
+            if search.has_repeated || !is_volatile && hashes.iter().any(|hash| affected.contains(hash)) {
                 return Err(twice());
             }
             affected.extend(hashes);
@@ -103,27 +103,29 @@ impl Session {
             let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
             let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
-            if let Some(twins) = &mut twins {
-                twins.note_picked(&hashes_of_rows(&table, &gone)?);
-            }
             // The deletions may have cascaded to rows that are to be updated.
             if let Some(replaced) = self.open_mut()?.replaced().filter(|_| come.num_rows() > 0) {
-                let kept = replaced.untouched(&table, &gone)?;
+                let kept = replaced.beyond(&table, &known).untouched(&table, &gone)?;
                 (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
             }
+            if come.num_rows() == 0 {
+                known.note(&table, &gone, false)?;
+            }
+            let spares_twins = is_volatile && may_have_twins(&table)
+                || parts.iter().any(|part| part.splits_twins)
+                || self.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(&table));
             let mut checker = self.checker(None, &catalog, command, cancel);
-            let applied = checker.apply(&table, gone, come, snapshot).await;
+            let applied = async {
+                let snapshot = match spares_twins {
+                    true => Box::pin(checker.spare_twins_of(&table, &gone, snapshot)).await?,
+                    false => snapshot.clone(),
+                };
+                checker.apply(&table, gone, come, &snapshot).await
+            };
+            let applied = applied.await;
             command = checker.command;
             self.give_back(checker);
             applied?;
-        }
-        if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
-            let mut checker = self.checker(None, &catalog, command, cancel);
-            // Rows of an earlier command than the deletions would be hidden by them.
-            snapshot.command = command;
-            let spared = Box::pin(spare_twins(&mut checker, &table, twins, snapshot)).await;
-            self.give_back(checker);
-            spared?;
         }
         Ok(count)
     }

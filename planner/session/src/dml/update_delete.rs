@@ -27,7 +27,6 @@ use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::plan::{Assignment, Planned, Planning};
 use meridian_planner_physical::keyed::KeyedExec;
-use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
 use meridian_planner_syntax::statements::returning::Returning;
 use meridian_planner_syntax::statements::update_delete::{Change, STORED, has_query, is_default, value_name};
@@ -45,7 +44,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
-use super::constraint_checker::{ConstraintChecker, Replaced, has_references};
+use super::constraint_checker::{Replaced, has_references, may_have_twins};
 use super::kept::Kept;
 use super::returning::Written;
 use super::rows::{RowMaker, check_updatable, columns_at};
@@ -60,7 +59,6 @@ use crate::routines::Write;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::ready;
-use crate::stream::start;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
@@ -122,6 +120,8 @@ pub(crate) struct Changed {
     pub gone: RecordBatch,
     pub come: RecordBatch,
     pub written: RecordBatch,
+    /// Whether BEFORE triggers have skipped a row that equals one in `gone`.
+    pub splits_twins: bool,
 }
 
 impl Session {
@@ -174,9 +174,9 @@ impl Session {
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let Asked { change, ref table, catalog, parameters, cancel } = *asked;
-        let mut twins = found.spares_twins.then(Twins::default);
         let is_single = found.query.is::<KeyedExec>() && !self.code.is_firing();
         let mut search = self.start_search(asked, found).await?;
+        let mut twins = self.twins_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
         let touches_keys = touches_keys(change, table) || catalog.has_triggers(table.id);
@@ -188,17 +188,28 @@ impl Session {
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
-            let Changed { gone, come, written } = self.before_change(table, changed, &mut snapshot).await?;
+            let Changed { gone, come, written, splits_twins } =
+                self.before_change(table, changed, &mut snapshot).await?;
             if let Some(returning) = &search.plan.returning {
                 let written = Written { table, rows: written, catalog };
                 outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
             }
             count += gone.num_rows() as u64;
+            // Triggers get all rows in one portion.
+            twins = twins.or_else(|| splits_twins.then(Twins::default));
             if let Some(twins) = &mut twins {
                 twins.note_picked(&hashes_of_rows(table, &gone)?);
                 twins_memory.try_resize(twins.memory_bytes())?;
             }
-            let is_all = search.is_done && self.transaction.is_none() && twins.is_none();
+            // The twins are written before the last tombstones, so that the actions of foreign keys find them.
+            if let Some(twins) = twins.take_if(|_| search.is_done) {
+                let picked = (count == gone.num_rows() as u64).then_some(&gone);
+                let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+                let spared = Box::pin(checker.spare_twins(table, twins, picked, &snapshot)).await;
+                own = self.give_back(checker);
+                spared?;
+            }
+            let is_all = search.is_done && self.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
                 true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
@@ -208,14 +219,20 @@ impl Session {
             own = self.give_back(checker);
             applied?;
         }
-        if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
-            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-            let spared = Box::pin(spare_twins(&mut checker, table, twins, &snapshot)).await;
-            own = self.give_back(checker);
-            spared?;
-        }
         commit_own(own).await?;
         Ok((count, outcome))
+    }
+
+    /// Begins a count of the picked rows, if their tombstones may reach further copies (R19). The snapshot then gets
+    /// the rows that earlier parts of the statement have written, since the twins that they spared are among these.
+    fn twins_to_count(&self, search: &Search, snapshot: &mut StatementSnapshot) -> Option<Twins> {
+        let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared(&search.table));
+        // The run for one node can be rolled back alone, so its tombstones need its own command.
+        let counts = search.plan.spares_twins || follows_spared || self.code.is_by_node();
+        (counts && may_have_twins(&search.table)).then(|| {
+            snapshot.unseen = snapshot.command;
+            Twins::default()
+        })
     }
 
     /// Starts the query for the rows to change, unless its rows are `decided` already.
@@ -274,7 +291,7 @@ impl Session {
             let plan = valued(&planning, &query, &table, carried.end, &computed)?;
             let written = written_schema(&table, &plan, carried.clone());
             let plan = planning.optimize(plan)?;
-            let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
+            let spares_twins = may_have_twins(&table) && picks_by_chance(&plan)?;
             let query = self.uncut_plan(&plan, cancel).await?;
             if let Kept::Failed(fingerprint) = kept {
                 self.gateway.plans.note_failure(&fingerprint);
@@ -378,7 +395,7 @@ impl Search {
                 break;
             };
             let mut batch = self.first_of_each(batch)?;
-            if let Some(replaced) = &self.replaced {
+            if let Some(replaced) = &mut self.replaced {
                 batch = replaced.skip(&self.table, &batch)?;
             }
             match self.memory.try_grow(batch_bytes(&batch)) {
@@ -402,7 +419,7 @@ impl Search {
         } else {
             gone.slice(0, 0)
         };
-        Ok(Changed { gone, come, written })
+        Ok(Changed { gone, come, written, splits_twins: false })
     }
 
     fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
@@ -444,22 +461,6 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
         LogicalPlan::Projection(values) => picks_by_chance(&values.input),
         _ => Ok(plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?),
     }
-}
-
-/// Reads the table again, and writes the twins of changed rows that the statement has not picked.
-pub(crate) async fn spare_twins(
-    checker: &mut ConstraintChecker,
-    table: &Arc<Table>,
-    mut twins: Twins,
-    snapshot: &StatementSnapshot,
-) -> Result<(), SqlError> {
-    let Some(plan) = rows_like(&checker.catalog.reader(), table, &[], &[], false)? else { return Ok(()) };
-    let mut batches = start(plan, &checker.gateway, &checker.cancel)?;
-    while let Some(rows) = batches.try_next().await? {
-        let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
-        checker.writes.send(table, spared, snapshot.stamp()).await?;
-    }
-    Ok(checker.writes.settle().await?)
 }
 
 /// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.

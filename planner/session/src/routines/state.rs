@@ -167,6 +167,11 @@ impl Code {
         self.host.expects_writes.load(Ordering::Relaxed) || self.level.pending.iter().any(|(id, _)| *id == table)
     }
 
+    /// Whether `distributed_exec` runs the statement once for each data node, at one snapshot.
+    pub(crate) fn is_by_node(&self) -> bool {
+        self.level.node.is_some()
+    }
+
     /// Whether the running statement is one of a routine or a DO block.
     pub(crate) fn is_nested(&self) -> bool {
         self.level.depth > 0

@@ -27,7 +27,7 @@ use super::invoke::joined;
 use super::reach::may_reach;
 use super::state::Firing;
 use crate::ddl::alter_column::computed_from;
-use crate::dml::constraint_checker::ConstraintChecker;
+use crate::dml::constraint_checker::{ConstraintChecker, splits_twins};
 use crate::dml::rows::RowMaker;
 use crate::dml::table_writer::TableWriter;
 use crate::dml::update_delete::{Changed, hashes_of_rows};
@@ -262,7 +262,7 @@ impl Session {
         }
         let (catalog, cancel) = (self.firing()?.catalog.clone(), self.code.cancel());
         let mut checker = self.checker(None, &catalog, snapshot.command, &cancel);
-        let passed = checker.fire_before(table, changed.gone, changed.come, snapshot).await;
+        let passed = checker.fire_before(table, changed.gone.clone(), changed.come, snapshot).await;
         self.give_back(checker);
         self.renew(snapshot);
         let (kept, gone, come) = passed?;
@@ -276,7 +276,7 @@ impl Session {
                 [come.columns(), &written.columns()[come.num_columns()..]].concat(),
             )?;
         }
-        Ok(Changed { gone, come, written })
+        Ok(Changed { gone, come, written, splits_twins: splits_twins(table, &changed.gone, &kept)? })
     }
 
     async fn fire_before(
@@ -434,22 +434,28 @@ impl CheckerCode {
 
 impl ConstraintChecker {
     /// Like [`Self::fire_before`], for the action of a foreign key over the columns at `positions`. PostgreSQL's
-    /// actions are triggers themselves, which scripts tell by `pg_trigger_depth`.
+    /// actions are triggers themselves, which scripts tell by `pg_trigger_depth`. Returns the rows that have passed,
+    /// after the snapshot at which to replace them.
     pub(crate) async fn fire_for_action(
         &mut self,
         table: &Arc<Table>,
         positions: &[usize],
         (gone, come): (RecordBatch, RecordBatch),
         snapshot: &StatementSnapshot,
-    ) -> Result<Passed, SqlError> {
+    ) -> Result<(StatementSnapshot, RecordBatch, RecordBatch), SqlError> {
         if let Some(session) = &mut self.code.session {
             let names = positions.iter().map(|position| (table.id, table.schema.columns[*position].name.clone()));
             session.firing()?.set_columns.extend(names);
             session.code.level.trigger_depth += 1;
         }
-        let passed = self.fire_before(table, gone, come, snapshot).await;
+        let passed = self.fire_before(table, gone.clone(), come, snapshot).await;
         self.code.session.iter_mut().for_each(|session| session.code.level.trigger_depth -= 1);
-        passed
+        let (kept, passed, come) = passed?;
+        let snapshot = match splits_twins(table, &gone, &kept)? {
+            true => Box::pin(self.spare_twins_of(table, &passed, snapshot)).await?,
+            false => snapshot.clone(),
+        };
+        Ok((snapshot, passed, come))
     }
 
     /// Fires the BEFORE triggers for rows that were read at `snapshot`, and are about to be replaced or deleted.

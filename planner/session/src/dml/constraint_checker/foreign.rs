@@ -8,7 +8,6 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
 use futures::TryStreamExt;
 use meridian_client::cluster::Lock;
-use meridian_client::cluster::transaction::StatementStamp;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -322,9 +321,8 @@ impl ConstraintChecker {
         if let Some(watch) = self.watch(table)? {
             self.check_keys_of_change(&watch, table, gone, come).await?;
         }
-        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         self.gateway.activity.usage.note_change(table, gone.num_rows() as u64, come.num_rows() as u64);
-        Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
+        self.write_change(table, gone, come, snapshot, is_all).await
     }
 
     /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
@@ -385,9 +383,9 @@ impl ConstraintChecker {
                 &self.environment.format,
             ));
         }
-        let (_, pointing, changed) =
+        let (snapshot, pointing, changed) =
             self.fire_for_action(other, &reference.positions, (pointing, changed), &now.snapshot).await?;
-        self.replace(other, &pointing, &changed, &now.snapshot, false).await?;
+        self.replace(other, &pointing, &changed, &snapshot, false).await?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
         self.command.0 += 1;
         Ok(Some((pointing, changed)))

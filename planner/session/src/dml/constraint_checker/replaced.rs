@@ -1,7 +1,7 @@
 //! Rows that the earlier parts of a statement have replaced. All parts read one snapshot, so a later part still finds
 //! such a row. Replacing it again would leave two new rows for one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
@@ -13,36 +13,70 @@ use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
 use crate::dml::update_delete::hashes_of_rows;
 
-/// The hashes of the rows, each with whether the action of a foreign key has updated the row.
 #[derive(Clone, Default)]
-pub(crate) struct Replaced(HashMap<TableId, HashMap<u128, bool, Prehashed>>);
+pub(crate) struct Replaced {
+    rows: HashMap<TableId, HashMap<u128, ReplacedCopies, Prehashed>>,
+    /// Tables in which twins of replaced rows were written again.
+    spared: HashSet<TableId>,
+}
+
+#[derive(Clone, Default)]
+struct ReplacedCopies {
+    count: u64,
+    /// Whether the action of a foreign key has updated the row.
+    is_repointed: bool,
+}
 
 impl Replaced {
-    pub(super) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
-        self.0
-            .entry(table.id)
-            .or_default()
-            .extend(hashes_of_rows(table, rows)?.into_iter().map(|hash| (hash, is_repointed)));
+    pub fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
+        let replaced = self.rows.entry(table.id).or_default();
+        for hash in hashes_of_rows(table, rows)? {
+            let copies = replaced.entry(hash).or_default();
+            *copies = ReplacedCopies { count: copies.count + 1, is_repointed };
+        }
         Ok(())
+    }
+
+    pub(super) fn note_spared(&mut self, table: &Table) {
+        self.spared.insert(table.id);
+    }
+
+    pub fn has_spared(&self, table: &Table) -> bool {
+        self.spared.contains(&table.id)
+    }
+
+    /// The replaced rows of a table beyond those in `known`.
+    pub fn beyond(&self, table: &Table, known: &Self) -> Self {
+        let mut rows = self.rows.get(&table.id).cloned().unwrap_or_default();
+        for (hash, known) in known.rows.get(&table.id).into_iter().flatten() {
+            rows.entry(*hash).and_modify(|copies| copies.count = copies.count.saturating_sub(known.count));
+        }
+        Self { rows: HashMap::from([(table.id, rows)]), ..Self::default() }
     }
 
     /// Which rows are not replaced yet. Of two changes of a row only one takes place, as in PostgreSQL. The action of a
     /// foreign key would come on top of the change there, so such a row fails the statement.
-    pub fn untouched(&self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
-        let replaced = self.0.get(&table.id);
-        let is_untouched = |hash: u128| match replaced.and_then(|replaced| replaced.get(&hash)) {
-            Some(true) => Err(SqlError::new(
+    ///
+    /// Each replaced copy answers for one row, and is used up by it.
+    pub fn untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
+        let replaced = self.rows.entry(table.id).or_default();
+        let is_untouched = |hash: u128| match replaced.get_mut(&hash).filter(|copies| copies.count > 0) {
+            Some(copies) if copies.is_repointed => Err(SqlError::new(
                 TRIGGERED_DATA_CHANGE_VIOLATION,
                 "a row was already modified by an operation triggered by the current command",
             )
             .with_hint("Use separate statements.")),
-            found => Ok(Some(found.is_none())),
+            Some(copies) => {
+                copies.count -= 1;
+                Ok(Some(false))
+            }
+            None => Ok(Some(true)),
         };
         hashes_of_rows(table, rows)?.into_iter().map(is_untouched).collect()
     }
 
     /// The rows that are not replaced yet. Their first columns are the table's.
-    pub fn skip(&self, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
+    pub fn skip(&mut self, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
         Ok(filter_record_batch(rows, &self.untouched(table, rows)?)?)
     }
 }

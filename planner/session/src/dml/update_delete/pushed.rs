@@ -107,7 +107,7 @@ impl Session {
         if found.query.is::<KeyedExec>() {
             return Ok(Err("the row is read by its key"));
         }
-        if self.code.watches(table.id) {
+        if self.code.watches(table.id) || self.code.is_by_node() && self.code.is_firing() {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
         let (query, leaves) = (Arc::clone(&found.query), self.settings().is_on("meridian.enable_leaves"));
@@ -173,10 +173,10 @@ impl Session {
         asked: &Asked<'_>,
         found: &SearchPlan,
         pushed: &Pushed,
-        mut snapshot: StatementSnapshot,
+        snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let Asked { change, ref table, catalog, cancel, .. } = *asked;
-        self.renew(&mut snapshot);
+        // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
         let (mut own, mut row_count, mut outcome) = (None, 0, None);
         let transaction = self.writes(&mut own).id();
         let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.read_stamp(&snapshot) };

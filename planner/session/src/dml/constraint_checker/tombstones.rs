@@ -1,0 +1,97 @@
+//! Keeps a tombstone to the rows that its statement chose (R19). A tombstone hides all equal rows that one read saw.
+//! So it carries the command of that read, and the copies that were not chosen are written again.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use futures::TryStreamExt;
+use meridian_client::cluster::transaction::StatementStamp;
+use meridian_client::cluster::twins::Twins;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+
+use super::ConstraintChecker;
+use crate::dml::update_delete::hashes_of_rows;
+use crate::statement_snapshot::StatementSnapshot;
+
+impl ConstraintChecker {
+    /// Writes the tombstones of rows that were read at `snapshot`, and the new rows.
+    pub(super) async fn write_change(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        is_all: bool,
+    ) -> Result<(), SqlError> {
+        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
+        if snapshot.unseen == self.command || !may_have_twins(table) {
+            return Ok(self.writes.change(table, gone, come, stamp, is_all).await?);
+        }
+        // The new rows keep the later command, or the tombstones of the statement's triggers would hide them.
+        self.writes.send_tombstones(table, gone, StatementStamp { command: snapshot.unseen, ..stamp }).await?;
+        Ok(self.writes.change(table, &gone.slice(0, 0), come, stamp, false).await?)
+    }
+
+    /// Prepares the deletion of rows whose twins must stay. Returns the snapshot at which to delete them.
+    pub(crate) async fn spare_twins_of(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<StatementSnapshot, SqlError> {
+        // Twins that the statement has spared before are rows of its own, which its snapshot lacks.
+        self.command.0 += 1;
+        let snapshot = StatementSnapshot { command: self.command, unseen: self.command, ..snapshot.clone() };
+        let mut twins = Twins::default();
+        twins.note_picked(&hashes_of_rows(table, gone)?);
+        self.spare_twins(table, twins, Some(gone), &snapshot).await?;
+        Ok(snapshot)
+    }
+
+    /// Reads the table as the tombstones at `snapshot` see it, and writes the twins that were not picked again.
+    /// `picked`: all picked rows, if they are at hand. Only their times are read then.
+    pub(crate) async fn spare_twins(
+        &mut self,
+        table: &Arc<Table>,
+        mut twins: Twins,
+        picked: Option<&RecordBatch>,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        if twins.is_empty() {
+            return Ok(());
+        }
+        self.writes.settle().await?;
+        let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
+        let (positions, times): (Vec<_>, Vec<_>) =
+            time.zip(picked).map(|(time, rows)| (time, Arc::clone(rows.column(time)))).into_iter().unzip();
+        let mut batches = self.search(&self.at(snapshot.clone()), table, &positions, &times, false)?;
+        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
+        while let Some(rows) = batches.try_next().await? {
+            let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
+            if self.writes.send(table, spared, stamp).await? > 0
+                && let Some(replaced) = &mut self.replaced
+            {
+                replaced.note_spared(table);
+            }
+        }
+        Ok(self.writes.settle().await?)
+    }
+}
+
+pub(crate) fn may_have_twins(table: &Table) -> bool {
+    table.primary_key().is_none()
+}
+
+/// Whether a selection takes a row and leaves an equal one.
+pub(crate) fn splits_twins(table: &Table, rows: &RecordBatch, selection: &BooleanArray) -> Result<bool, SqlError> {
+    if !may_have_twins(table) || selection.false_count() == 0 {
+        return Ok(false);
+    }
+    let hashes = hashes_of_rows(table, rows)?;
+    let marked = || hashes.iter().zip(selection.values());
+    let left: HashSet<u128> = marked().filter(|(_, is_taken)| !is_taken).map(|(hash, _)| *hash).collect();
+    Ok(marked().any(|(hash, is_taken)| is_taken && left.contains(hash)))
+}
