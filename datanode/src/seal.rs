@@ -53,21 +53,24 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Res
 
 async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
-    loop {
-        // The timestamp is asked for while no writer is inside, so every commit lies at or below it (R4).
-        let (snapshot, _) = cluster.meta.timestamp(deadline + UNDECIDED_WAIT).await?;
-        let looked = local.shard.call(Lane::Write, move |shard: Shard| look(shard, chunk, snapshot)).await?;
-        if looked != SealState::Undecided || Instant::now() + LOOK_PAUSE >= deadline {
-            return Ok(looked);
+    // A decision passes no gate, so the stages must end before the timestamp. One could commit above it otherwise.
+    let has_stages = move |shard: Shard| async move { Ok(!shard.stages_of(chunk.chunk).is_empty()) };
+    while local.shard.call(Lane::Write, has_stages).await? {
+        if Instant::now() + LOOK_PAUSE >= deadline {
+            return Ok(SealState::Undecided);
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
+    // The timestamp is asked for while no writer is inside, so every commit lies at or below it (R4).
+    let (snapshot, _) = cluster.meta.timestamp(deadline + UNDECIDED_WAIT).await?;
+    let is_filled = local.shard.call(Lane::Write, move |shard: Shard| has_rows(shard, chunk, snapshot)).await?;
+    Ok(if is_filled { SealState::Rows } else { SealState::Sealed })
 }
 
-/// Whether the chunk holds rows. Runs on the shard.
-async fn look(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<SealState, Refusal> {
+/// Whether the snapshot sees a row. Deleted rows that await their purge do not count. Runs on the shard.
+async fn has_rows(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<bool, Refusal> {
     let ChunkRef { chunk, epoch } = chunk;
-    let stages = shard.begin_read(chunk, epoch, snapshot).await?;
+    shard.begin_read(chunk, epoch, snapshot).await?;
     let scan = Scan {
         chunk,
         epoch,
@@ -83,13 +86,10 @@ async fn look(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<SealState, 
     let mut rows = shard.scan(scan)?;
     while let Some(batch) = rows.next_batch().await {
         if batch?.num_rows() > 0 {
-            return Ok(SealState::Rows);
+            return Ok(true);
         }
     }
-    let seen = rows.statistics();
-    // The rows that exist but are not visible belong to a transaction that this chunk itself may still commit.
-    let is_empty = seen.rows_scanned == 0 && seen.segments_scanned == 0 && seen.segments_pruned == 0;
-    Ok(if stages.is_empty() && is_empty { SealState::Sealed } else { SealState::Undecided })
+    Ok(false)
 }
 
 /// Has the epoch raised if no catalog change has followed the seal.

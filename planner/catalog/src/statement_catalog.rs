@@ -37,7 +37,7 @@ pub const PUBLIC: &str = "public";
 pub struct Overlay {
     pub created: Vec<TableId>,
     pub dropped: Vec<TableId>,
-    /// Empty hypertables that get other slots at the commit.
+    /// Empty tables that get other dimensions at the commit.
     pub repartitioned: Vec<TableId>,
     /// Sequences, views, types and schemas that the transaction created or changed.
     pub objects: Vec<Arc<Object>>,

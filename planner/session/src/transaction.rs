@@ -6,6 +6,7 @@ pub(crate) mod savepoints;
 mod as_of;
 mod shared_snapshots;
 mod dropped_chunks;
+mod empty_tables;
 mod table_locks;
 pub(crate) mod temporary;
 mod abandoned;
@@ -260,6 +261,7 @@ impl Session {
         self.end_run(false).await?;
         Box::pin(self.check_deferred(true, &CancellationToken::new())).await?;
         Box::pin(self.act_on_commit()).await?;
+        Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
         Box::pin(self.prepare_workspace()).await
     }

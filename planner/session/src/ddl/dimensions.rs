@@ -8,13 +8,13 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, record_field};
 use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
-use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use meridian_proto::sqlstate::{
     DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
 };
 use meridian_proto::table_lock::LockMode;
+use meridian_proto::{ColumnId, Refusal};
 use tokio_util::sync::CancellationToken;
 
 use super::hypertable::{Seals, check_range_type, interval_of};
@@ -66,7 +66,8 @@ impl Session {
         answer(call, &table, hypertable, true)
     }
 
-    /// Gives an empty table the slots of these dimensions: a table of this transaction now, any other at the commit.
+    /// Gives an empty table the slots of these dimensions at the commit. A table that the transaction has created and
+    /// not written to gets them now.
     async fn change_slots(
         &mut self,
         table: &Table,
@@ -75,9 +76,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let change = DimensionChange::Space(hashed(table, dimensions));
-        if !self.open_mut()?.overlay().created.contains(&table.id) {
-            self.open_mut()?.overlay_mut().repartitioned.push(table.id);
-            return self.keep(command(table, change, vec![]));
+        if !self.open_mut()?.overlay().created.contains(&table.id) || self.has_written_to(table.id) {
+            let filled = || Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
+            let sealed = Box::pin(self.claim_empty(table.id, cancel)).await?.ok_or_else(filled)?;
+            return self.keep(command(table, change, sealed));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
         self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)

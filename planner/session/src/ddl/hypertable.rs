@@ -112,13 +112,21 @@ impl Session {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        if has_rows || call.migrate_data && !catalog.overlay.created.contains(&table.id) {
+        // A chunk with the transaction's stages must last until the commit, so a new table takes this one's place.
+        if has_rows
+            || self.has_written_to(table.id)
+            || call.migrate_data && !catalog.overlay.created.contains(&table.id)
+        {
             return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
         }
         if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
             let indexes = self.default_indexes(call, &table, &catalog).await?;
             partitioned.constraints.extend_from_slice(&indexes);
-            self.keep(Command::CreateHypertable(CreateHypertable { indexes, ..command }))?;
+            let sealed = Box::pin(self.claim_empty(table.id, cancel)).await?.ok_or_else(|| not_empty(&table.name))?;
+            if let Some(claimed) = self.open_mut()?.overlay().altered.get(&table.id) {
+                partitioned.schema = claimed.schema.clone();
+            }
+            self.keep(Command::CreateHypertable(CreateHypertable { indexes, sealed, ..command }))?;
             self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest = snapshot
@@ -301,7 +309,8 @@ impl Session {
     }
 }
 
-/// The table whose chunks a command drops, and the command's list of their seals.
+/// The table whose chunks a command drops, and the command's list of their seals. `None` if a claim has filled
+/// the list already.
 pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> Option<(&'a Arc<Table>, &'a mut Seals)> {
     let (namespace, name, seals, is_new) = match command {
         Command::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
@@ -310,7 +319,8 @@ pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> O
         }
         _ => return None,
     };
-    Some((view.table_by_name(namespace, name).filter(|table| table.hypertable().is_none() == is_new)?, seals))
+    let table = view.table_by_name(namespace, name).filter(|table| table.hypertable().is_none() == is_new)?;
+    seals.is_empty().then_some((table, seals))
 }
 
 /// The table with these dimensions, if it can have them. The catalog repeats the checks at the commit.

@@ -30,7 +30,9 @@ impl Session {
         old: &Table,
         cancel: &CancellationToken,
     ) -> Result<u32, SqlError> {
-        self.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
+        if call.migrate_data {
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
+        }
         // R17: the claim keeps out rows that the copy would miss.
         self.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
         self.lock_table(old.id, None, cancel).await?;
