@@ -11,14 +11,13 @@ use crate::bridge::{Lane, ShardHandle};
 use crate::request::ChunkRef;
 use crate::service::{Heard, Inner, resolve_at};
 
-/// Most listings of a chunk's stages for one write.
-const TRIES_MAX: usize = 5;
 /// Interval at which a question without an answer looks whether its stage is still undecided.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Inner {
     /// Asks the holder of a stage in these chunks (R12). The gateway may reach a holder that this node does not, and
-    /// tell the chunks first. The answer is then `Unknown`, and the outcome in their logs counts.
+    /// tell the chunks first. The answer is then `Unknown`, and the outcome in their logs counts. The same holds for a
+    /// transaction that was settled since its stage was listed, which the holder has forgotten.
     pub(crate) async fn ask_about_stage(
         &self,
         shard: &ShardHandle<Shard>,
@@ -26,26 +25,25 @@ impl Inner {
         (transaction, holder): (TransactionId, ChunkId),
         snapshot: Ts,
     ) -> Result<Heard, Refusal> {
-        tokio::select! {
+        let heard = tokio::select! {
             heard = self.ask_holder(transaction, holder, snapshot) => heard,
             Ok(()) = until_resolved(shard, chunks, transaction) => Ok(Heard::Outcome(Answer::Unknown)),
+        };
+        if matches!(heard, Err(Refusal::OutcomeUnknown(_))) && !is_staged(shard, chunks, transaction).await? {
+            return Ok(Heard::Outcome(Answer::Unknown));
         }
+        heard
     }
 
     pub(crate) async fn log_outcomes(&self, shard: &ShardHandle<Shard>, write: &Write) -> Result<(), Refusal> {
-        for _ in 0..TRIES_MAX {
-            match self.log_outcomes_once(shard, write).await {
-                // The holder has forgotten a transaction that was settled after the listing.
-                Err(Refusal::OutcomeUnknown(_)) => {}
-                // The write itself is refused then, as a conflict that the gateway can retry.
-                Err(Refusal::Snapshot { .. }) => return Ok(()),
-                logged => return logged,
-            }
+        match self.log_seen_commits(shard, write).await {
+            // The write itself is refused then, as a conflict that the gateway can retry.
+            Err(Refusal::Snapshot { .. }) => Ok(()),
+            logged => logged.map_err(Refusal::not_applied),
         }
-        Err(Refusal::Unavailable("the outcomes of concurrent transactions are not known yet".to_owned()))
     }
 
-    async fn log_outcomes_once(&self, shard: &ShardHandle<Shard>, write: &Write) -> Result<(), Refusal> {
+    async fn log_seen_commits(&self, shard: &ShardHandle<Shard>, write: &Write) -> Result<(), Refusal> {
         let Write { chunk, epoch, snapshot, .. } = *write;
         let list = move |shard: Shard| async move { shard.begin_read(chunk, epoch, snapshot).await };
         let mut stages = shard.call(Lane::Write, list).await?;
@@ -66,13 +64,17 @@ impl Inner {
 async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<(), Refusal> {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let chunks = chunks.to_vec();
-        let is_staged = move |shard: Shard| async move {
-            // A replica that is being replaced by a copy may get the stage back.
-            Ok(chunks.iter().any(|of| shard.role(of.chunk).is_none() || shard.stages_of(of.chunk).contains(&id)))
-        };
-        if !shard.call(Lane::Write, is_staged).await? {
+        if !is_staged(shard, chunks, id).await? {
             return Ok(());
         }
     }
+}
+
+async fn is_staged(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<bool, Refusal> {
+    let chunks: Vec<ChunkId> = chunks.iter().map(|reference| reference.chunk).collect();
+    let look = move |shard: Shard| async move {
+        // A replica that is being replaced by a copy may get the stage back.
+        Ok(chunks.into_iter().any(|chunk| shard.role(chunk).is_none() || shard.stages_of(chunk).contains(&id)))
+    };
+    shard.call(Lane::Write, look).await
 }

@@ -26,9 +26,6 @@ use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin
 use crate::service::{Heard, Inner, resolve_at};
 use crate::statement_error::refusal_of;
 
-/// Attempts to list a chunk's undecided stages before a read fails. A further attempt finds stages that were settled in
-/// the meantime.
-const BEGIN_TRIES_MAX: u32 = 4;
 /// Questions for outcomes that one read has in flight.
 const OUTCOMES_MAX: usize = 16;
 
@@ -77,30 +74,8 @@ impl Inner {
         Ok(locals)
     }
 
-    /// Completes a read that was begun: asks for all outcomes that matter to it.
-    async fn settle(
-        self: &Arc<Self>,
-        shard: &ShardHandle<Shard>,
-        mut begun: Vec<Undecided>,
-        call: &ScanCall,
-    ) -> Result<Vec<ChunkRead>, Refusal> {
-        let mut tries = 1;
-        loop {
-            match self.learn_outcomes(shard, begun, call).await {
-                // The transaction was settled after its stage was listed. All participants were told, and the holder
-                // has forgotten it. A new listing no longer has the stage as undecided.
-                Err(Refusal::OutcomeUnknown(reason)) if tries < BEGIN_TRIES_MAX => {
-                    debug!(query = call.query, reason, "beginning the read again");
-                    tries += 1;
-                }
-                learned => return learned,
-            }
-            let (chunks, snapshot) = (call.chunks.clone(), call.snapshot);
-            begun = shard.call(Lane::Write, move |shard: Shard| begin_reads(shard, chunks, snapshot)).await?;
-        }
-    }
-
-    /// Asks the holders of a read's foreign stages for their outcomes (R12).
+    /// Asks the holders of a read's foreign stages for their outcomes (R12). A stage that has come since they were
+    /// listed commits above the snapshot (R4).
     async fn learn_outcomes(
         self: &Arc<Self>,
         shard: &ShardHandle<Shard>,
@@ -120,7 +95,7 @@ impl Inner {
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
             .await?;
-        let (mut chunks, mut orphan) = (Vec::with_capacity(begun.len()), None);
+        let (mut chunks, mut has_orphans) = (Vec::with_capacity(begun.len()), false);
         for Undecided { chunk, stages } in begun {
             let mut resolved = Vec::new();
             for (transaction, _) in stages {
@@ -130,10 +105,9 @@ impl Inner {
                         tell_chunk(shard, chunk, transaction, Some(*commit));
                     }
                     Some(Heard::Outcome(Outcome::Aborted)) => tell_chunk(shard, chunk, transaction, None),
-                    // The stage may have been decided since it was listed, so the chunk is listed again.
                     Some(Heard::HolderGone) => {
                         self.presume_aborted(shard, chunk, transaction).await?;
-                        orphan = Some(transaction);
+                        has_orphans = true;
                     }
                     // Undecided, or unknown to the holder. The question has raised the holder's `max_read` to the
                     // snapshot, so a later commit lies above the snapshot and is not visible to this read.
@@ -142,10 +116,12 @@ impl Inner {
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
         }
-        match orphan {
-            Some(orphan) => Err(Refusal::OutcomeUnknown(format!("the holder of transaction {orphan} is gone"))),
-            None => Ok(chunks),
+        if has_orphans {
+            // R5: a holder may have told the chunk of a commit before it went, and that record may be pending.
+            let (listed, snapshot) = (call.chunks.clone(), call.snapshot);
+            shard.call(Lane::Write, move |shard: Shard| begin_reads(shard, listed, snapshot)).await?;
         }
+        Ok(chunks)
     }
 }
 
@@ -201,7 +177,7 @@ impl Results {
 
     /// Runs the scan after the outcomes of its foreign stages were learned.
     async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
-        let chunks = self.service.settle(&self.shard, begun, &self.call).await?;
+        let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks, &self.cells);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let statement = Account::current();

@@ -339,10 +339,7 @@ async fn open(
         opened
     };
     // R25: the request that waits for the opening has sent nothing to the log yet.
-    local.shard.call(Lane::Replication, open).await.map_err(|refusal| match refusal {
-        Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-        refusal => refusal,
-    })
+    local.shard.call(Lane::Replication, open).await.map_err(Refusal::not_applied)
 }
 
 /// Opens a dropped chunk on whichever shard has it. Without its table the catalog cannot name that shard.

@@ -98,4 +98,13 @@ impl Refusal {
     pub fn is_routing(&self) -> bool {
         matches!(self, Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_))
     }
+
+    /// The refusal of a request that commits nothing, such as a read. Its outcome is never unknown (R25).
+    #[must_use]
+    pub fn not_applied(self) -> Self {
+        match self {
+            Self::OutcomeUnknown(reason) => Self::Unavailable(reason),
+            refusal => refusal,
+        }
+    }
 }

@@ -46,6 +46,10 @@ impl SendError {
         Self { refusal, sent: false }
     }
 
+    fn not_applied(self) -> Self {
+        Self { refusal: self.refusal.not_applied(), ..self }
+    }
+
     pub(super) fn of_status(status: Status) -> Self {
         // A refusal with details comes from the node itself: it applied nothing, or says that it does not know.
         let answered = !status.details().is_empty();
@@ -177,10 +181,10 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<wire::LockResponse, SendError>> {
         Box::pin(async move {
             if let Some(local) = self.local(node) {
-                return self.in_time_here(node, deadline, local.lock(request)).await;
+                return self.in_time_here(node, deadline, local.lock(request)).await.map_err(SendError::not_applied);
             }
             let mut client = self.data_node(node).map_err(SendError::unsent)?;
-            self.in_time(node, deadline, client.lock(request)).await
+            self.in_time(node, deadline, client.lock(request)).await.map_err(SendError::not_applied)
         })
     }
 
@@ -251,7 +255,10 @@ impl Cluster {
                 catalog_version: view.version().0,
                 chunk: Some(wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 }),
             };
-            self.in_time(chunk.primary, deadline, client.seal(request)).await.map(|response| response.state())
+            self.in_time(chunk.primary, deadline, client.seal(request))
+                .await
+                .map_err(SendError::not_applied)
+                .map(|response| response.state())
         })
     }
 
@@ -309,7 +316,7 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<wire::ChunkSizesResponse, SendError>> {
         Box::pin(async move {
             let mut client = self.data_node(node).map_err(SendError::unsent)?;
-            self.in_time(node, deadline, client.chunk_sizes(request)).await
+            self.in_time(node, deadline, client.chunk_sizes(request)).await.map_err(SendError::not_applied)
         })
     }
 
@@ -321,7 +328,7 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<wire::InvalidationsResponse, SendError>> {
         Box::pin(async move {
             let mut client = self.data_node(node).map_err(SendError::unsent)?;
-            self.in_time(node, deadline, client.invalidations(request)).await
+            self.in_time(node, deadline, client.invalidations(request)).await.map_err(SendError::not_applied)
         })
     }
 
@@ -374,9 +381,10 @@ impl Cluster {
         Refusal::Unavailable(format!("{} gave no answer in time", self.tell(node)))
     }
 
+    /// Awaits a call of a read.
     async fn unless_down<T>(&self, node: NodeId, call: impl Future<Output = Result<T, Status>>) -> Result<T, Refusal> {
         tokio::select! {
-            answered = call => answered.map_err(|status| self.error_of(node, status).refusal),
+            answered = call => answered.map_err(|status| self.error_of(node, status).refusal.not_applied()),
             refusal = self.down(node) => Err(refusal),
         }
     }

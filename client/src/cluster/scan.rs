@@ -55,7 +55,7 @@ impl ScanStream {
         let stream = match &mut self.source {
             Source::Wire(stream) => stream,
             Source::Local(parts) => {
-                let Some(part) = parts.try_next().await? else { return Ok(None) };
+                let Some(part) = parts.try_next().await.map_err(Refusal::not_applied)? else { return Ok(None) };
                 return Ok(Some(match part {
                     ScanPart::Rows(batch) => ScanPart::Rows(with_schema(&batch, &self.schema)?),
                     other => other,

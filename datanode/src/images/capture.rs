@@ -132,7 +132,7 @@ impl Inner {
                     self.presume_aborted(&shard, reference, transaction).await?;
                     return Err(Refusal::Unavailable(format!("the holder of transaction {transaction} is gone")));
                 }
-                Err(refusal) => return Err(refusal),
+                Err(refusal) => return Err(refusal.not_applied()),
             }
         }
         Ok(Need::Capture(shard, Begun { asked, resolved }))

@@ -31,7 +31,7 @@ pub struct OwnWorkspace {
 impl Transactions {
     pub async fn open_workspace(&self, node: NodeId) -> Result<OwnWorkspace, Refusal> {
         let meta = self.inner.cluster.meta.of_database(self.scope.unwrap_or_default());
-        match meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(not_applied)? {
+        match meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(Refusal::not_applied)? {
             (Reply::Oid(oid), opened) => Ok(OwnWorkspace { transactions: self.clone(), oid, opened, is_closed: false }),
             _ => Err(Refusal::Protocol("a workspace without OID".to_owned())),
         }
@@ -152,7 +152,8 @@ impl Transaction {
         };
         let stages =
             Some(Stages { transaction: self.id, holder: decide.holder, participants: decide.participants.clone() });
-        let prepared = self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(not_applied)?;
+        let prepared =
+            self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(Refusal::not_applied)?;
         // R29: the decision carries this version, so the holder has stored the DDL before it commits the rows.
         self.inner.cluster.catalog.wait_for(prepared, deadline()).await?;
         // R16: a reader whose view lacks the prepared workspace has an older snapshot, and must not see the rows.
@@ -185,7 +186,9 @@ impl Inner {
             };
             match self.cluster.outcome(to.node, request, Instant::now() + ASK_TIMEOUT).await {
                 Ok(answer) if answer.state() == wire::OutcomeState::Committed => {
-                    self.step(workspace.oid, WorkspaceStep::Commit(Ts(answer.commit))).await.map_err(not_applied)?;
+                    self.step(workspace.oid, WorkspaceStep::Commit(Ts(answer.commit)))
+                        .await
+                        .map_err(Refusal::not_applied)?;
                     return Ok(true);
                 }
                 Ok(_) => {}
@@ -200,12 +203,4 @@ impl Inner {
 
 fn deadline() -> Instant {
     Instant::now() + WRITE_TIMEOUT
-}
-
-/// R25: a step before the decision commits nothing, whether the catalog has applied it or not.
-fn not_applied(refusal: Refusal) -> Refusal {
-    match refusal {
-        Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-        refusal => refusal,
-    }
 }

@@ -85,12 +85,7 @@ impl Session {
     /// Applies a command that changes only the transaction's own part of the catalog. Returns the view after it.
     pub(crate) async fn propose_private(&mut self, command: Command) -> Result<(Reply, Arc<CatalogView>), SqlError> {
         let cluster = &self.gateway.cluster;
-        let (reply, version) =
-            cluster.meta.propose(command, meta_deadline()).await.map_err(|refusal| match refusal {
-                // R25: nothing is committed either way.
-                Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-                refusal => refusal,
-            })?;
+        let (reply, version) = cluster.meta.propose(command, meta_deadline()).await.map_err(Refusal::not_applied)?;
         Ok((reply, cluster.catalog.wait_for(version, meta_deadline()).await?))
     }
 
