@@ -32,7 +32,7 @@ use meridian_engine::replica::planted::{Bug, plant};
 
 use self::images::Backups;
 use self::world::World;
-pub use self::world::{Activity, Counts};
+pub use self::world::{Activity, Counts, StatementBug};
 use crate::seeds::panic_text;
 
 const LIVES: u64 = 4;
@@ -49,6 +49,15 @@ pub enum BackupBug {
 pub fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
     planted(seed, bug, async move {
         let world = World::new(seed, None);
+        world.run(world.new_disks(), LIVES).await.map(|()| world.counts.take())
+    })
+}
+
+/// Like [`run`], with clients that break a rule of tombstones.
+pub fn run_with_statement_bug(seed: u64, bug: StatementBug) -> Result<Counts, String> {
+    planted(seed, None, async move {
+        let mut world = World::new(seed, None);
+        world.statement_bug = Some(bug);
         world.run(world.new_disks(), LIVES).await.map(|()| world.counts.take())
     })
 }

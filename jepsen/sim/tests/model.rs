@@ -1,9 +1,9 @@
-//! The real engine agrees with a model of its rows under many seeds, and the purge's planted faults are caught.
+//! The real engine agrees with a model of its rows under many seeds, and planted faults are caught.
 //!
 //! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! model agree -- --nocapture`.
 
-use jepsen_sim::model::{Activity, Counts, run};
+use jepsen_sim::model::{Activity, Counts, StatementBug, run, run_with_statement_bug};
 use jepsen_sim::seeds::{Seeds, again};
 use meridian_engine::replica::planted::Bug;
 
@@ -18,7 +18,7 @@ fn all_reads_and_each_replica_agree_with_the_model() {
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() >= 100 {
         use Activity::*;
-        let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot];
+        let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin];
         for activity in
             ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
         {
@@ -31,6 +31,14 @@ fn all_reads_and_each_replica_agree_with_the_model() {
 fn the_same_seed_of_the_model_runs_the_same() {
     for seed in 0..5 {
         assert_eq!(run(seed, None), run(seed, None));
+    }
+}
+
+#[test]
+fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
+    for bug in [StatementBug::LateTombstone, StatementBug::EarlyRows, StatementBug::TwinsForgotten] {
+        let mut failures = (0..100).filter_map(|seed| run_with_statement_bug(seed, bug).err());
+        assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }
 }
 

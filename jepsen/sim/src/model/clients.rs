@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_client::cluster::twins::Twins;
 use meridian_engine::pace::executor;
 use meridian_engine::{
     Answer, Answered, Decide, Decision, DeletedRows, Fact, Question, Resolve, Scan, Settled, SortColumn, SortedScan,
@@ -16,7 +17,7 @@ use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
 use super::counts::{Change, Found, Read};
 use super::table::{Definition, Row, Wanted};
-use super::world::{Activity, ELSEWHERE, HISTORY_MIN, Open, Replica, Snapshot, World, refused};
+use super::world::{Activity, ELSEWHERE, HISTORY_MIN, Open, Replica, Snapshot, StatementBug, World, refused};
 
 /// A transaction, as its gateway knows it.
 struct Transaction {
@@ -27,6 +28,16 @@ struct Transaction {
     max_read: Ts,
     /// The first command after the savepoint, and the number of changes before it.
     savepoint: Option<(CommandId, usize)>,
+}
+
+/// One write of a statement.
+struct Piece {
+    command: CommandId,
+    /// The statement's intent, by which the model counts.
+    change: Change,
+    deleted: Option<DeletedRows>,
+    /// Twins that are written again. The model knows nothing of them.
+    spared: Vec<Row>,
 }
 
 impl World {
@@ -89,10 +100,77 @@ impl World {
     ) -> Result<(), String> {
         let own = Some((transaction.id, transaction.command));
         let Some(rows) = self.read(primary, chunk, snapshot, own).await? else { return Ok(()) };
-        let (change, deleted) = self.pick_change(chunk, transaction.definition, rows);
+        let (change, deleted) = self.pick_change(chunk, transaction.definition, rows.clone());
         if self.one_in(3) {
             self.dawdle().await;
         }
+        if transaction.mode != WriteMode::OnePhase && !change.removed.is_empty() && self.one_in(3) {
+            return self.change_with_trigger(primary, transaction, snapshot, rows, change).await;
+        }
+        let piece = Piece { command: transaction.command, change, deleted, spared: Vec::new() };
+        self.send(primary, transaction, snapshot, piece).await.map(drop)
+    }
+
+    /// R19: between the read of `seen` and the change, a trigger copies chosen rows, deletes others, and may skip some.
+    async fn change_with_trigger(
+        &self,
+        primary: &Replica,
+        transaction: &mut Transaction,
+        snapshot: Snapshot,
+        mut seen: Vec<Row>,
+        change: Change,
+    ) -> Result<(), String> {
+        let Change { chunk, removed: mut chosen, added } = change;
+        let (definition, mut read) = (transaction.definition, transaction.command);
+        let piece = |command, removed: Vec<Row>, added| {
+            let deleted = (!removed.is_empty()).then(|| definition.deletion(&removed));
+            Piece { command, change: Change { chunk, removed, added }, deleted, spared: Vec::new() }
+        };
+        let others = seen.iter().copied().filter(|row| added.contains(row) && !chosen.contains(row)).collect();
+        let trigger = piece(CommandId(read.0 + 1), others, vec![self.pick(&chosen)]);
+        let last = CommandId(read.0 + 2);
+        transaction.command = last;
+        if !self.send(primary, transaction, snapshot, trigger).await? {
+            return Ok(());
+        }
+        if self.one_in(2) {
+            chosen.retain(|_| self.one_in(2));
+        }
+        if self.one_in(3) {
+            let counted = self.read(primary, chunk, snapshot, Some((transaction.id, last))).await?;
+            let Some(counted) = counted else { return Ok(()) };
+            (seen, read) = (counted, last);
+        }
+        let mut twins = Twins::default();
+        twins.note_picked(&definition.hashes(&chosen));
+        let is_spared = twins.spared(&definition.hashes(&seen));
+        let spared = is_spared.values().set_indices().map(|row| seen[row]).collect();
+        let (mut tombstone, mut rows) =
+            (piece(read, chosen, Vec::new()), Piece { spared, ..piece(last, Vec::new(), added) });
+        match self.statement_bug {
+            Some(StatementBug::LateTombstone) => tombstone.command = last,
+            Some(StatementBug::EarlyRows) => rows.command = read,
+            Some(StatementBug::TwinsForgotten) => rows.spared.clear(),
+            None => {}
+        }
+        self.dawdle().await;
+        if self.send(primary, transaction, snapshot, tombstone).await? {
+            self.count(if rows.spared.is_empty() { Activity::UnseenTwin } else { Activity::SparedTwin });
+            self.send(primary, transaction, snapshot, rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the piece has met a conflict.
+    async fn send(
+        &self,
+        primary: &Replica,
+        transaction: &mut Transaction,
+        snapshot: Snapshot,
+        piece: Piece,
+    ) -> Result<bool, String> {
+        let Piece { command, change, deleted, spared } = piece;
+        let (chunk, rows) = (change.chunk, [&change.added[..], &spared[..]].concat());
         if deleted.is_some() {
             self.log_outcomes(primary, chunk, snapshot.ts).await.map_err(refused)?;
         }
@@ -102,11 +180,11 @@ impl World {
             transaction: transaction.id,
             settled: Settled::default(),
             piece: self.pieces_of(transaction.id).get(&chunk).copied().unwrap_or(0),
-            command: transaction.command,
+            command,
             snapshot: snapshot.ts,
             schema_version: transaction.definition.schema().version,
             mode: transaction.mode,
-            rows: encode_rows(&transaction.definition.batch(&change.added)).map_err(|error| error.to_string())?,
+            rows: encode_rows(&transaction.definition.batch(&rows)).map_err(|error| error.to_string())?,
             deleted: deleted.map(Arc::new),
         };
         // The change is noted before it is sent, since the power may fail at any moment.
@@ -120,10 +198,11 @@ impl World {
             Err(Refusal::Conflict(_)) => {
                 self.with_open(transaction.id, |open| open.changes.pop());
                 self.count(Activity::Conflict);
+                return Ok(false);
             }
             Err(refusal) => return Err(refused(refusal)),
         }
-        Ok(())
+        Ok(true)
     }
 
     /// An INSERT, a DELETE, an UPDATE that may change nothing, or the removal of a range of times.

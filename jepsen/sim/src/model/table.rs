@@ -111,11 +111,15 @@ impl Definition {
         numbers(3).iter().enumerate().map(row).collect()
     }
 
-    /// The deletion of these rows, as a data node names them (R19).
-    pub fn deletion(self, rows: &[Row]) -> DeletedRows {
+    pub fn hashes(self, rows: &[Row]) -> Vec<u128> {
         let (schema, batch) = (self.schema(), self.batch(rows));
         let columns = schema.columns.iter().map(|column| column.id).zip(batch.columns());
-        let mut hashes = row_hashes(columns, rows.len()).expect("these types have hashes");
+        row_hashes(columns, rows.len()).expect("these types have hashes")
+    }
+
+    /// The deletion of these rows, as a data node names them (R19).
+    pub fn deletion(self, rows: &[Row]) -> DeletedRows {
+        let mut hashes = self.hashes(rows);
         hashes.sort_unstable();
         hashes.dedup();
         let times = || rows.iter().map(|row| row.time);

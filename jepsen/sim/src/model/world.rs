@@ -32,6 +32,10 @@ pub enum Activity {
     Commit,
     Conflict,
     RollbackToSavepoint,
+    /// A statement added rows that equal those it had chosen, before their tombstone.
+    UnseenTwin,
+    /// A statement chose only some of several equal rows.
+    SparedTwin,
     Read,
     /// The filter of an index has spared a look-up a row group.
     FilteredRowGroup,
@@ -68,6 +72,17 @@ pub enum Activity {
     ReadDuringOutage,
     RaisedFloor,
     CollectedObject,
+}
+
+/// A bug in the way a statement writes its tombstones (R19).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatementBug {
+    /// A tombstone has the command at which it is written.
+    LateTombstone,
+    /// New rows have the command of the statement's read.
+    EarlyRows,
+    /// The copies that were not chosen are not written again.
+    TwinsForgotten,
 }
 
 pub type Counts = BTreeMap<Activity, u64>;
@@ -118,6 +133,7 @@ pub struct World {
     pub forces_purges: bool,
     /// Number of distinct times, devices and values.
     pub distinct: u64,
+    pub statement_bug: Option<StatementBug>,
     pub open: RefCell<BTreeMap<TransactionId, Open>>,
     /// The decisions of [`ELSEWHERE`]; `None`: aborted.
     pub decided_elsewhere: RefCell<BTreeMap<TransactionId, Option<Ts>>>,
@@ -141,6 +157,7 @@ impl World {
             is_claimed: Cell::new(false),
             forces_purges: random.random_bool(0.6),
             distinct: random.random_range(2..=4),
+            statement_bug: None,
             open: RefCell::default(),
             decided_elsewhere: RefCell::default(),
             model: RefCell::default(),
