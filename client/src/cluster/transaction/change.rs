@@ -76,7 +76,7 @@ impl Transaction {
             return Ok(());
         }
         self.core.note_snapshot(stamp.snapshot);
-        for (chunk, cell) in self.inner.locate(table, gone, stamp.version).await? {
+        for (chunk, cell) in self.locate(table, gone, stamp.version).await? {
             let named = Gone::Named(deleted_rows(table, &cell.rows)?);
             let (piece, nothing) = (self.core.stage(chunk), RecordBatch::new_empty(table.schema.arrow()));
             self.start_piece(piece, nothing, Some(named), table.schema.version, stamp).await?;
