@@ -50,12 +50,13 @@ impl Site {
         (node, sql)
     }
 
-    /// Copies the stopped node to `copy`, and starts it again.
+    /// Copies the stopped node to `copy`, and starts it on other ports. A clone that reaches its original ends.
     async fn copy(&self, node: &mut Node) -> Sql {
         node.stop();
         copy_directory(node.folder(), &self.path("copy"));
-        node.restart();
-        node.connect().await
+        let (moved, sql) = self.start("original").await;
+        *node = moved;
+        sql
     }
 
     fn objects(&self) -> BTreeSet<PathBuf> {
