@@ -24,6 +24,7 @@ mod expressions;
 mod functions_in_from;
 mod from;
 mod joins;
+mod merge_source;
 mod groups;
 mod ordering;
 mod select;

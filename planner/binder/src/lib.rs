@@ -8,6 +8,7 @@ pub mod types;
 pub mod casts;
 pub mod registry;
 pub mod tree;
+mod repeatable;
 pub mod catalog;
 mod overloads;
 pub mod binder;

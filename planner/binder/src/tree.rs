@@ -40,6 +40,8 @@ pub struct Query {
     pub with_ties: bool,
     /// The highest volatility within the query, with its subqueries, views and CTEs.
     pub volatility: Volatility,
+    /// Whether two runs at one snapshot may give different rows.
+    pub may_vary: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +52,15 @@ pub struct Cte {
     pub step: Option<Step>,
     /// `None` unless the statement says MATERIALIZED or NOT MATERIALIZED.
     pub is_materialized: Option<bool>,
+    /// Number of readers. A recursive term runs many times, and counts as two.
     pub uses: usize,
+}
+
+impl Cte {
+    #[must_use]
+    pub fn may_vary(&self) -> bool {
+        self.query.may_vary || self.step.as_ref().is_some_and(|step| step.query.may_vary)
+    }
 }
 
 /// The recursive term of a CTE.

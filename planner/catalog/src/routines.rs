@@ -7,3 +7,4 @@ pub mod callee;
 mod dimension_calls;
 pub mod lookup;
 pub mod function;
+mod user_code;

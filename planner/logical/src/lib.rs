@@ -14,6 +14,7 @@ pub mod generic_plan;
 pub mod physical;
 pub mod relations;
 mod lower;
+pub mod spool;
 mod names;
 pub mod plan;
 pub mod assigned;

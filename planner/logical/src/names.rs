@@ -17,6 +17,7 @@ use meridian_proto::modifier::DOMAIN_KEY;
 use crate::lower::{Statement, derive};
 use crate::relations::NAME_KEY;
 use crate::relations::{Facts, Relations};
+use crate::spool::SpooledRows;
 
 pub(crate) struct Names<'a> {
     statement: Statement<'a>,
@@ -61,7 +62,10 @@ impl<'a> Names<'a> {
             let name = field.metadata().get(NAME_KEY).unwrap_or(field.name()).clone();
             Field { name, ..self.field(field) }
         };
-        let columns = provider.schema().fields().iter().map(column).collect();
+        let columns = match provider.downcast_ref::<SpooledRows>() {
+            Some(rows) => rows.columns.clone(),
+            None => provider.schema().fields().iter().map(column).collect(),
+        };
         let domain_of = |field: &FieldRef| field.metadata().get(DOMAIN_KEY)?.parse().ok();
         let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);

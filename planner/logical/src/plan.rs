@@ -1,5 +1,6 @@
 //! Plans a statement's queries and expressions: binds them, lowers them, and runs the rules in order.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::datatypes::DataType;
@@ -13,8 +14,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
-use meridian_planner_binder::registry;
-use meridian_planner_binder::tree::{Distinct, Order, Query};
+use meridian_planner_binder::registry::{self, Implementation};
+use meridian_planner_binder::tree::{Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_proto::SqlType;
@@ -23,7 +24,7 @@ use meridian_proto::schema::Column;
 use sqlparser::ast;
 
 use crate::expansion::{check_casts, check_size};
-use crate::functions::simplified;
+use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
 use crate::lower::{Lowering, Statement};
 use crate::names::Names;
@@ -46,6 +47,7 @@ pub struct Planning<'a> {
     generic: Option<&'a GenericPlanBuilder<'a>>,
     parameters: Mutex<Parameters>,
     is_described: bool,
+    is_tied_to_statement: AtomicBool,
 }
 
 /// A query's plan before the optimizer.
@@ -78,7 +80,15 @@ impl<'a> Assignment<'a> {
 
 impl<'a> Planning<'a> {
     pub fn new(base: &'a SessionState, environment: Arc<Environment>, relations: &'a dyn Relations) -> Self {
-        Self { base, environment, relations, generic: None, parameters: Mutex::default(), is_described: false }
+        Self {
+            base,
+            environment,
+            relations,
+            generic: None,
+            parameters: Mutex::default(),
+            is_described: false,
+            is_tied_to_statement: false.into(),
+        }
     }
 
     #[must_use]
@@ -178,7 +188,25 @@ impl<'a> Planning<'a> {
 
     fn lowered(&self, query: &Query, purpose: Purpose<'_>) -> Result<Planned, SqlError> {
         let mut lowering = Lowering::new(self.statement());
-        let (mut plan, columns) = lowering.statement(with_order_of_keys(query).as_ref().unwrap_or(query), purpose)?;
+        let (plan, columns) = lowering.statement(with_order_of_keys(query).as_ref().unwrap_or(query), purpose)?;
+        self.analyzed(plan, columns, &lowering)
+    }
+
+    /// The optimized plan of a bound query whose rows become [`crate::spool::SpooledRows`].
+    pub fn for_spool(&self, query: &Query) -> Result<LogicalPlan, SqlError> {
+        self.optimize(interruptible(|| {
+            let mut lowering = Lowering::new(self.statement());
+            let plan = lowering.intermediate(query)?;
+            self.analyzed(plan, Vec::new(), &lowering)
+        })?)
+    }
+
+    fn analyzed(
+        &self,
+        mut plan: LogicalPlan,
+        columns: Vec<OutputColumn>,
+        lowering: &Lowering<'_>,
+    ) -> Result<Planned, SqlError> {
         check_size(&plan)?;
         if lowering.has_subqueries {
             let has_as_of_joins = ["meridian.enable_leaves", "meridian.enable_join_pushdown"]
@@ -215,11 +243,20 @@ impl<'a> Planning<'a> {
         let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
         interruptible(|| {
             let query = self.bound(|binder| binder.bind_values(&[value], &rows, purpose))?;
+            // A generated column is immutable.
+            if to.clause != Clause::Generation && is_tied_to_statement(&query) {
+                self.is_tied_to_statement.store(true, Ordering::Relaxed);
+            }
             let mut lowering = Lowering::new(self.statement());
             let lowered = lowering.over_rows(&query, schema, purpose)?.pop().filter(|_| !lowering.has_subqueries);
             let (value, column) = lowered.ok_or_else(|| SqlError::unsupported(format!("{value} needs a query")))?;
             Ok(Computed { expr: value.expr, data_type: value.data_type, column })
         })
+    }
+
+    /// Whether an expression of [`Self::value`] has captured the snapshot or the start time of this statement.
+    pub fn is_tied_to_statement(&self) -> bool {
+        self.is_tied_to_statement.load(Ordering::Relaxed)
     }
 
     /// Compiles an expression of [`Self::value`].
@@ -243,6 +280,15 @@ fn with_order_of_keys(query: &Query) -> Option<Query> {
     };
     let order = keys.iter().map(|key| Order { by: *key, is_descending: false, nulls_first: false }).collect();
     Some(Query { order, ..query.clone() })
+}
+
+fn is_tied_to_statement(query: &Query) -> bool {
+    query.any(&mut |part, _| {
+        let Node::Call(call) = &part.node else { return false };
+        matches!(call.function.implementation, Implementation::Routine(_))
+            || session::is_tied_to_statement(&call.function.name)
+            || call.body.as_deref().is_some_and(is_tied_to_statement)
+    })
 }
 
 /// Whether a built-in function has this name.

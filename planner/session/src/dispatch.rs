@@ -35,7 +35,7 @@ impl Session {
             Statement::Insert(insert) => Box::pin(self.insert(insert, parameters, cancel)).await,
             Statement::Change(change) => Box::pin(self.change(change, parameters, cancel)).await,
             Statement::Merge(merge) => Box::pin(self.merge(merge, parameters, cancel)).await,
-            Statement::Steps(steps) => Box::pin(self.run_steps(steps, parameters, cancel)).await,
+            Statement::Steps(steps) => Box::pin(self.run_steps(steps, None, parameters, cancel)).await,
             Statement::Truncate { names, only, cascade, restarts } => {
                 Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
             }

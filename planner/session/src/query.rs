@@ -55,7 +55,7 @@ pub(crate) struct PlannedQuery {
 
 impl Session {
     pub(crate) fn environment(&self) -> Arc<Environment> {
-        let statement_us = clock_us();
+        let statement_us = self.code.parts().map_or_else(clock_us, |parts| parts.started_us);
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.settings().format(Some(transaction_us)));
         Arc::new(Environment {

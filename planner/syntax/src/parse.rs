@@ -684,6 +684,7 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         | Statement::Merge(_)
         | Statement::Execute { .. }
         | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
+        Statement::Steps(ref steps) if steps.steps.is_empty() => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }

@@ -17,8 +17,8 @@ use crate::walk::WalkMut;
 /// The table hint that stands for ONLY, which sqlparser does not know.
 const ONLY_HINT: &str = "meridian.only";
 
-/// Stands for the schema of a name that means a table on the search path, although a CTE has the same name.
-pub const NO_CTE: &str = "\u{1}table";
+/// The first of two columns of an alias, of which the second is no column but a schema that may qualify the alias.
+pub const ALIAS_SCHEMA: &str = "meridian.schema";
 
 /// The name of the argument that is written after VARIADIC.
 pub const VARIADIC: &str = "meridian.variadic";

@@ -28,7 +28,7 @@ use crate::statements::merge::Merge;
 use crate::statements::returning::Returning;
 use crate::statements::roles::{RoleSpec, RoleStatement};
 use crate::statements::sequences::SequenceChange;
-use crate::statements::update_delete::Change;
+use crate::statements::update_delete::{Change, Target};
 use crate::statements::writes::Steps;
 
 /// One statement of a client.
@@ -269,6 +269,7 @@ pub enum ConflictTarget {
 
 #[derive(Clone, Debug)]
 pub struct ConflictUpdate {
+    pub target: Target,
     pub with: Option<ast::With>,
     pub values: Vec<(String, ast::Expr)>,
     pub condition: Option<ast::Expr>,

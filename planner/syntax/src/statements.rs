@@ -32,4 +32,6 @@ pub(crate) mod lock_table;
 pub(crate) mod vacuum;
 pub mod locking;
 pub mod merge;
+mod cte_names;
+pub mod shared_ctes;
 pub mod writes;

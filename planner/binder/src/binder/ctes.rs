@@ -83,6 +83,7 @@ impl Binder<'_> {
     /// The columns and the source of the innermost CTE with this name.
     pub(super) fn find_cte(&mut self, name: &str) -> Result<Option<(Vec<Field>, Source)>> {
         let mut found = None;
+        let mut is_in_recursion = false;
         for (up, level) in self.levels.iter_mut().rev().enumerate() {
             let index = level.query.ctes.len();
             if let Some(recursion) = level.recursion.as_mut().filter(|recursion| recursion.name == name) {
@@ -97,15 +98,17 @@ impl Binder<'_> {
                     format!("recursive reference to query \"{name}\" {fault}"),
                 ));
             }
+            is_in_recursion |= level.recursion.as_ref().is_some_and(|recursion| recursion.columns.is_some());
             if let Some((index, cte)) = level.query.ctes.iter_mut().enumerate().find(|(_, cte)| cte.name == name) {
-                cte.uses += 1;
-                found = Some((cte.columns.clone(), Source::Cte { up, index }, cte.query.volatility));
+                cte.uses += 1 + usize::from(is_in_recursion);
+                found = Some((cte.columns.clone(), Source::Cte { up, index }, cte.query.volatility, cte.may_vary()));
                 break;
             }
         }
-        Ok(found.map(|(columns, source, volatility)| {
+        Ok(found.map(|(columns, source, volatility, may_vary)| {
             let query = &mut self.level().query;
             query.volatility = query.volatility.max(volatility);
+            query.may_vary |= may_vary;
             (columns, source)
         }))
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
-use meridian_planner_syntax::spellings::{NO_CTE, is_only};
+use meridian_planner_syntax::spellings::is_only;
+use meridian_planner_syntax::statements::merge::{FLAT_SOURCE, STORED_SOURCE};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
@@ -64,7 +65,11 @@ impl Binder<'_> {
                 self.add_relation(String::new(), alias.as_ref(), query.columns(), Source::Query(Arc::new(query)))?
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
-                return self.nested_join(table_with_joins, alias.as_ref());
+                return match alias.as_ref().map(|alias| alias.name.value.as_str()) {
+                    Some(FLAT_SOURCE) => self.flat_source(table_with_joins),
+                    Some(STORED_SOURCE) => self.stored_source(table_with_joins),
+                    _ => self.nested_join(table_with_joins, alias.as_ref()),
+                };
             }
             other => return Err(foreign_syntax(other)),
         }))
@@ -85,7 +90,7 @@ impl Binder<'_> {
         Ok(from)
     }
 
-    fn named_relation(
+    pub(super) fn named_relation(
         &mut self,
         name: &Name,
         is_only: bool,
@@ -93,7 +98,6 @@ impl Binder<'_> {
     ) -> Result<(Vec<Field>, Source)> {
         let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
         let catalog = self.catalog;
-        let name = &Name { schema: name.schema.clone().filter(|schema| schema != NO_CTE), name: name.name.clone() };
         let found = match cte {
             Some(found) => found,
             None => match catalog.relation(name)? {

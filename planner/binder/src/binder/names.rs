@@ -6,11 +6,12 @@ use std::sync::Arc;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::name::{TEMPORARY, identifier};
 use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
+use meridian_proto::workspace::workspace_of;
 use sqlparser::ast::Ident;
 
 use super::Binder;
@@ -109,8 +110,10 @@ impl Binder<'_> {
             [schema, name] | [_, schema, name] => (Some(schema), name),
             _ => return Err(syntax(format!("improper qualified name (too many dotted names): {}", names.join(".")))),
         };
-        let is_it =
-            |item: &Item| item.name.as_ref() == Some(name) && (schema.is_none() || item.schema.as_ref() == schema);
+        let is_in = |item: &Item, schema: &String| {
+            item.schema.as_ref().is_some_and(|own| own == schema || schema == TEMPORARY && workspace_of(own).is_some())
+        };
+        let is_it = |item: &Item| item.name.as_ref() == Some(name) && schema.is_none_or(|schema| is_in(item, schema));
         for (up, level) in self.levels.iter().rev().enumerate() {
             let mut found = level.items.iter().enumerate().skip(level.first_visible).filter(|(_, item)| is_it(item));
             match (found.next(), found.next()) {
@@ -153,6 +156,9 @@ impl Binder<'_> {
             return columns.remove(0).1;
         }
         let (mut name, mut marker) = (None, None);
+        if let Some((row_type, stored)) = item.stored_row.clone() {
+            (name, marker) = (row_type, Some(Box::new(lifted(stored, found.0))));
+        }
         if let Some(relation) = item.relation {
             let at = self.levels.len() - 1 - found.0;
             let of = &mut self.levels[at].query.relations[relation];

@@ -2,7 +2,8 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::name::{Name, identifier};
+use meridian_planner_syntax::spellings::ALIAS_SCHEMA;
 use meridian_proto::sqlstate::{DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE};
 use sqlparser::ast;
 
@@ -10,6 +11,7 @@ use super::Binder;
 use super::clause::Clause;
 use super::errors::place_of;
 use crate::registry::Volatility;
+use crate::repeatable::may_vary;
 use crate::tree::{Expr, Node, Query, Relation, Source};
 use crate::types::{Field, Type};
 use crate::{Result, deeper};
@@ -55,6 +57,8 @@ pub(super) struct Item {
     /// Whether the columns can be named without the relation. A join with USING shows them in its place.
     pub shows_columns: bool,
     pub relation: Option<usize>,
+    /// For a relation whose columns are stored in another: the name of its row type, and its marker.
+    pub stored_row: Option<(Option<Name>, Expr)>,
     /// Whether the name stands for the only column, as that of a function does, and not for a record.
     pub is_scalar: bool,
     /// Whether the item is left of a RIGHT or FULL JOIN whose right side is being bound.
@@ -63,7 +67,16 @@ pub(super) struct Item {
 
 impl Item {
     pub(super) fn new(name: Option<String>, columns: Vec<(String, Expr)>) -> Self {
-        Self { name, schema: None, columns, shows_columns: true, relation: None, is_scalar: false, is_forbidden: false }
+        Self {
+            name,
+            schema: None,
+            columns,
+            shows_columns: true,
+            relation: None,
+            stored_row: None,
+            is_scalar: false,
+            is_forbidden: false,
+        }
     }
 }
 
@@ -89,6 +102,7 @@ impl Binder<'_> {
         let of_queries = query.inner().into_iter().map(|inner| inner.volatility);
         let of_calls = query.aggregates.iter().map(|aggregate| aggregate.call.function.volatility);
         query.volatility = of_expressions.chain(of_queries).chain(of_calls).fold(query.volatility, Volatility::max);
+        query.may_vary = query.may_vary || may_vary(&query);
         Ok(query)
     }
 
@@ -171,6 +185,12 @@ impl Binder<'_> {
 pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result<()> {
     let Some(alias) = alias else { return Ok(()) };
     let name = identifier(&alias.name);
+    if let [marker, schema] = alias.columns.as_slice()
+        && marker.name.value == ALIAS_SCHEMA
+    {
+        (item.schema, item.name) = (Some(identifier(&schema.name)), Some(name));
+        return Ok(());
+    }
     let (available, specified) = (item.columns.len(), alias.columns.len());
     if specified > available {
         let message = format!("table \"{name}\" has {available} columns available but {specified} columns specified");

@@ -68,6 +68,15 @@ pub fn is_known(name: &str) -> bool {
     Kind::find(name).is_some()
 }
 
+pub fn changes_settings(name: &str) -> bool {
+    Kind::find(name) == Some(Kind::SetConfig)
+}
+
+/// Whether a compiled call of a built-in function is wrong for the next statement of its transaction.
+pub(crate) fn is_tied_to_statement(name: &str) -> bool {
+    matches!(Kind::find(name), Some(Kind::StatementTime | Kind::SetConfig))
+}
+
 /// A session function that returns the start time of the statement or transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock(Kind);

@@ -1,15 +1,19 @@
-//! CTEs. One is copied for each use, so that its rows stream, unless it must or should be computed once.
+//! CTEs. One is copied for each use, so that its rows stream, unless the copies could differ or be too many.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{Field as ArrowField, Schema};
 use datafusion::catalog::cte_worktable::CteWorkTable;
-use datafusion::common::DFSchemaRef;
+use datafusion::common::Column;
+use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::provider_as_source;
+use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan, MaterializedCteScan,
-    RecursiveQuery,
+    Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
+    MaterializedCteScan, RecursiveQuery, WindowFrame,
 };
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::{Cte, Query, Step};
 use meridian_planner_binder::types::Field;
@@ -17,6 +21,8 @@ use meridian_planner_binder::types::Field;
 use super::value::Typed;
 use super::{Lowering, Result, Rows, lost};
 use crate::functions::typed::same_fields;
+use crate::rules::decorrelate::has_subquery;
+use crate::rules::sorted_inputs::{is_sorted, keep_sort};
 
 /// Most relations that the copies of one CTE add to a query. CTEs that each read the one before twice double a plan.
 const COPIED_RELATIONS_MAX: usize = 32;
@@ -27,7 +33,8 @@ pub(super) enum CteRows {
         /// The plan for the first use, which is made in advance to learn its size.
         first: Option<Rows>,
     },
-    Once(MaterializedCteId, String, DFSchemaRef),
+    /// The plan that reads the computed rows.
+    Once(Box<LogicalPlan>),
 }
 
 /// A CTE that the plan of its query computes first.
@@ -44,13 +51,14 @@ impl Lowering<'_> {
                 .into_iter()
                 .chain(cte.step.iter().map(|step| &step.query))
                 .any(|of| of.volatility >= Volatility::Volatile);
-            let is_once = (is_volatile && cte.uses > 1) || cte.is_materialized.unwrap_or(copies > COPIED_RELATIONS_MAX);
+            let must_share = cte.uses > 1 && (is_volatile || cte.may_vary() && cte.is_materialized != Some(false));
+            let should_share = cte.is_materialized.unwrap_or(copies > COPIED_RELATIONS_MAX);
             let rows = match first {
-                // DataFusion computes no CTE once for each outer row.
-                Some(Rows { plan, .. }) if is_once && plan.all_out_ref_exprs().is_empty() => {
-                    let (id, schema) = (MaterializedCteId::next(), Arc::clone(plan.schema()));
-                    materialized.push((id, cte.name.clone(), plan));
-                    CteRows::Once(id, cte.name.clone(), schema)
+                // Each reader of a correlated CTE costs a join with the outer rows.
+                Some(Rows { plan, .. }) if must_share || should_share && plan.all_out_ref_exprs().is_empty() => {
+                    let (computed, reader) = self.materialize(&cte.name, plan)?;
+                    materialized.push(computed);
+                    CteRows::Once(Box::new(reader))
                 }
                 first => CteRows::Copied { cte: Box::new(cte.clone()), first },
             };
@@ -59,16 +67,30 @@ impl Lowering<'_> {
         Ok(materialized)
     }
 
+    /// A CTE that is computed once, and its reader. The buffer keeps no order, so sorted rows carry their numbers.
+    fn materialize(&mut self, name: &str, mut plan: LogicalPlan) -> Result<(Materialized, LogicalPlan)> {
+        let columns: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
+        let position = is_sorted(&plan).then(|| self.name("position"));
+        if let Some(position) = &position {
+            let number = row_number().window_frame(WindowFrame::new(None)).build()?.alias(position);
+            plan = LogicalPlanBuilder::from(keep_sort(plan)?).window([number])?.build()?;
+        }
+        let id = MaterializedCteId::next();
+        let scan = MaterializedCteScan::new(id, name.to_owned(), Arc::clone(plan.schema()));
+        let mut reader = LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan));
+        if let Some(position) = position {
+            let order = Expr::Column(Column::new_unqualified(position)).sort(true, false);
+            reader = super::projected(LogicalPlanBuilder::from(reader).sort([order])?.build()?, columns)?;
+        }
+        Ok(((id, name.to_owned(), plan), reader))
+    }
+
     pub(super) fn read_cte(&mut self, up: usize, index: usize) -> Result<Rows> {
         let level = self.frames.len() - 1 - up;
         match self.frames[level].ctes.get_mut(index).ok_or_else(|| lost("a CTE"))? {
-            CteRows::Once(id, name, schema) => {
-                let (scan, schema) =
-                    (MaterializedCteScan::new(*id, name.clone(), Arc::clone(schema)), Arc::clone(schema));
-                Ok(Rows {
-                    plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan)),
-                    columns: self.columns_of(&schema),
-                })
+            CteRows::Once(reader) => {
+                let plan = LogicalPlan::clone(reader);
+                Ok(Rows { columns: self.columns_of(plan.schema()), plan })
             }
             CteRows::Copied { cte, first } => {
                 if let Some(rows) = first.take() {
@@ -121,7 +143,13 @@ impl Lowering<'_> {
     }
 }
 
-pub(super) fn with_ctes(plan: LogicalPlan, ctes: Vec<Materialized>) -> Result<LogicalPlan> {
+pub(super) fn with_ctes(plan: LogicalPlan, mut ctes: Vec<Materialized>) -> Result<LogicalPlan> {
+    // DataFusion does not look below a CTE for the order that the client is to get.
+    let stays_above = matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::Limit(_) | LogicalPlan::Sort(_));
+    if !ctes.is_empty() && stays_above && !plan.expressions().iter().any(has_subquery) {
+        let below = |input| with_ctes(input, std::mem::take(&mut ctes)).map(Transformed::yes).map_err(external);
+        return Ok(plan.map_children(below)?.data);
+    }
     ctes.into_iter().rev().try_fold(plan, |plan, (id, name, rows)| {
         let cte = MaterializedCte::try_new(id, name, Arc::new(rows), Arc::new(plan))?;
         Ok(LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)))

@@ -37,6 +37,11 @@ impl Lowering<'_> {
         Ok((projected(plan, items)?, columns))
     }
 
+    /// The plan of a query whose rows later plans read. Its values stay as plans hold them.
+    pub(crate) fn intermediate(&mut self, query: &Query) -> Result<LogicalPlan> {
+        Ok(self.derived(query, &query.columns())?.plan)
+    }
+
     /// The targets of a query over given rows, as expressions over the columns of `schema`.
     pub(crate) fn over_rows(
         &mut self,

@@ -8,6 +8,7 @@ mod replaced;
 mod conversion;
 mod tombstones;
 mod foreign;
+mod parts;
 mod upsert;
 mod keys;
 mod stored;
@@ -31,8 +32,10 @@ use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::deferral::{Deferral, Modes};
+use self::foreign::PendingActions;
 pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Hashes, Watch};
+pub(crate) use self::parts::StatementParts;
 pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::Replaced;
 pub(crate) use self::tombstones::{may_have_twins, splits_twins};
@@ -69,6 +72,8 @@ pub(crate) struct ConstraintChecker {
     pub deferral: Option<Deferral>,
     /// `None` unless the statement has several parts.
     replaced: Option<Replaced>,
+    /// `None` if foreign keys act at once.
+    actions: Option<PendingActions>,
     pub code: CheckerCode,
 }
 
@@ -108,6 +113,7 @@ impl Session {
             referenced: Hashes::default(),
             replaced: self.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
             deferral: self.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
+            actions: self.code.parts_mut().as_mut().and_then(|parts| parts.actions.take()),
             // Last, since it takes the rest of the transaction.
             code: self.checker_code(),
         }
@@ -116,6 +122,9 @@ impl Session {
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
     pub(crate) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
         self.take_checker_code(checker.code);
+        if let Some(parts) = self.code.parts_mut() {
+            parts.actions = checker.actions;
+        }
         let Some(open) = &mut self.transaction else { return Some(checker.writes) };
         *open.writes_mut() = Some(checker.writes);
         *open.replaced_mut() = checker.replaced;

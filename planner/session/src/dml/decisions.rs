@@ -1,12 +1,12 @@
-//! The rows of each WHEN clause of a MERGE whose source or conditions are volatile. These are evaluated once, before
-//! any row is changed.
+//! The rows of each WHEN clause of a MERGE whose conditions may vary. These are evaluated once, before any row is
+//! changed.
 
 use std::collections::HashSet;
 
 use arrow::array::{AsArray, Int32Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::compute::kernels::cmp::eq;
-use arrow::datatypes::{Int64Type, Schema, SchemaRef};
+use arrow::datatypes::Int64Type;
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::scalar::ScalarValue;
@@ -14,17 +14,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::InsertSource;
-use meridian_planner_syntax::statements::merge::{Merge, SOURCE};
+use meridian_planner_syntax::statements::merge::Merge;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::insert::plan_of_query;
-use super::returning::relation_of;
 use super::rows::positions;
 use super::update_delete::{hashes_of_rows, valued, with_stored};
-use crate::query::columns::field_of;
 use crate::session::Session;
 use crate::stream::collect;
 
@@ -48,7 +46,20 @@ struct Deciding<'a> {
 }
 
 impl Session {
-    /// `None` if nothing is volatile, so that each clause can find its rows itself.
+    /// Whether the clauses of a MERGE could get different rows from a query. Their own queries report its errors.
+    pub(super) fn clauses_may_disagree(
+        &self,
+        merge: &Merge,
+        query: &ast::Query,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+    ) -> bool {
+        let has_several = merge.matched.len() + merge.unmatched.len() > 1;
+        let bound = self.planning(catalog).with_parameters(parameters).bind(query);
+        bound.is_ok_and(|query| query.may_vary && (has_several || query.volatility >= Volatility::Volatile))
+    }
+
+    /// `None` if no condition may vary, so that each clause can find its rows itself.
     pub(crate) async fn decide(
         &mut self,
         merge: &Merge,
@@ -56,20 +67,12 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Option<Decisions>, SqlError> {
-        // The queries of the clauses report the errors.
-        let is_volatile = |probe| {
-            let bound = self.planning(catalog).with_parameters(parameters).bind(probe);
-            bound.is_ok_and(|query| query.volatility >= Volatility::Volatile)
-        };
-        if !merge.decided.probes.iter().any(is_volatile) {
+        if !merge.decided.probes.iter().any(|probe| self.clauses_may_disagree(merge, probe, catalog, parameters)) {
             return Ok(None);
         }
         let table = &catalog.target(&merge.table)?;
         let (catalog, decisions) = (with_stored(catalog, table), Decisions::default());
         let mut deciding = Deciding { merge, table, catalog, parameters, cancel, decisions };
-        if let Some(source) = &merge.decided.source {
-            self.read_source(&mut deciding, source).await?;
-        }
         if !merge.matched.is_empty() {
             self.decide_matched(&mut deciding).await?;
         }
@@ -77,20 +80,6 @@ impl Session {
             self.decide_unmatched(&mut deciding).await?;
         }
         Ok(Some(deciding.decisions))
-    }
-
-    async fn read_source(&mut self, deciding: &mut Deciding<'_>, source: &ast::Query) -> Result<(), SqlError> {
-        let (plan, schema) = {
-            let planning = self.planning(&deciding.catalog).with_parameters(deciding.parameters);
-            let planned = planning.query(source)?;
-            let fields = planned.columns.iter().zip(planned.plan.schema().fields());
-            let schema =
-                Schema::new(fields.map(|(column, field)| field_of(column, field.data_type())).collect::<Vec<_>>());
-            (planning.optimize(planned)?, schema)
-        };
-        let rows = self.rows_to_decide(deciding, &plan, Some(schema.into())).await?;
-        deciding.catalog = deciding.catalog.with_result(SOURCE, relation_of(rows)?);
-        Ok(())
     }
 
     async fn decide_matched(&mut self, deciding: &mut Deciding<'_>) -> Result<(), SqlError> {
@@ -104,8 +93,7 @@ impl Session {
             let query = all.rows(table, std::slice::from_ref(clause), is_numbered)?;
             planning.optimize(valued(&planning, &query, table, width + 1, &given)?)?
         };
-        let (rows, mut first, mut taken) =
-            (self.rows_to_decide(deciding, &plan, None).await?, width + 1, HashSet::new());
+        let (rows, mut first, mut taken) = (self.rows_to_decide(deciding, &plan).await?, width + 1, HashSet::new());
         for (number, change) in deciding.merge.matched.iter().enumerate() {
             let end = first + change.computed().count();
             let own = of_clause(&rows, width, number)?.project(&(0..width).chain(first..end).collect::<Vec<_>>())?;
@@ -132,7 +120,7 @@ impl Session {
             }
             planning.optimize(valued(&planning, &deciding.merge.decided.unmatched, table, 1, &given.concat())?)?
         };
-        let (rows, mut first) = (self.rows_to_decide(deciding, &plan, None).await?, 1);
+        let (rows, mut first) = (self.rows_to_decide(deciding, &plan).await?, 1);
         for (number, given) in given.into_iter().enumerate() {
             let own = of_clause(&rows, 0, number)?.project(&(first..first + given.len()).collect::<Vec<_>>())?;
             first += given.len();
@@ -145,10 +133,9 @@ impl Session {
         &mut self,
         deciding: &mut Deciding<'_>,
         plan: &LogicalPlan,
-        schema: Option<SchemaRef>,
     ) -> Result<RecordBatch, SqlError> {
         let plan = self.physical(plan, deciding.cancel).await?;
-        let schema = schema.unwrap_or_else(|| plan.schema());
+        let schema = plan.schema();
         let rows = self.start_plan(plan, Some(deciding.table.id), deciding.cancel).await?;
         let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
         deciding.decisions.memory.push(memory);

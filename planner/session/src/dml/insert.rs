@@ -62,11 +62,14 @@ impl Session {
             InsertSource::Values(values) => {
                 let given = given_by_values(&writer.table, insert, values)?;
                 let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
-                let (maker, calls_code) =
-                    (self.for_triggers(maker, TriggerEvent::Insert), calls_code(&writer.catalog, values));
-                if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &writer.table, parameters) {
+                let maker = self.for_triggers(maker, TriggerEvent::Insert);
+                if !self.code.is_firing()
+                    && self.may_begin_run(insert, parameters)
+                    && maker.may_share(&writer.catalog, insert, values)
+                {
                     return Box::pin(self.begin_run(insert, values, writer, maker, parameters)).await;
                 }
+                let calls_code = calls_code(&writer.catalog, values);
                 for start in (0..values.rows).step_by(BATCH_ROWS) {
                     check(cancel)?;
                     let loan = if calls_code { self.lend(None) } else { None };

@@ -20,7 +20,6 @@ use super::insert::given_by_values;
 use super::insert_run::InsertRun;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
-use super::values::calls_code;
 use crate::session::{Prepared, Session};
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
@@ -82,15 +81,14 @@ impl Session {
     ) -> Result<Option<Vec<usize>>, SqlError> {
         let mut writer = self.writer_for(insert, &[], cancel).await?;
         // Within one statement a row may refer to a later row.
-        if !writer.is_guarded()
-            || writer.needs_own_rows()
-            || writer.catalog.has_triggers(writer.table.id)
-            || calls_code(&writer.catalog, values)
-        {
+        if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.has_triggers(writer.table.id) {
             return Ok(None);
         }
         let given = given_by_values(&writer.table, insert, values)?;
         let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
+        if !maker.may_share(&writer.catalog, insert, values) {
+            return Ok(None);
+        }
         let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
         self.hold(&mut writer, rows).await?;
         let counts = counts_of(&writer, values);

@@ -18,7 +18,6 @@ use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::returning::Returning;
 use meridian_proto::Refusal;
-use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +25,6 @@ use super::bound_rows::{BadParameter, Bound, BoundRows};
 use super::insert::given_by_values;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
-use super::values::calls_code;
 use crate::session::{Prepared, Session};
 use crate::statement_snapshot::meta_deadline;
 use crate::transaction::open::{Extent, OpenTransaction};
@@ -63,17 +61,13 @@ pub(crate) struct Inserts {
 
 impl Session {
     /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
-    pub(crate) fn may_begin_run(&mut self, insert: &Insert, table: &Table, parameters: &[ScalarValue]) -> bool {
+    pub(crate) fn may_begin_run(&mut self, insert: &Insert, parameters: &[ScalarValue]) -> bool {
         let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
         let Some(open) = self.transaction.as_mut().filter(is_free) else {
             return false;
         };
         let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
-        // Defaults are planned once for the run.
-        let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
-        (follows || !parameters.is_empty())
-            && values_for_run(insert).is_some()
-            && !defaults.any(|text| text.to_ascii_lowercase().contains("statement_timestamp"))
+        (follows || !parameters.is_empty()) && values_for_run(insert).is_some()
     }
 
     pub(crate) async fn begin_run(
@@ -281,9 +275,6 @@ impl Session {
 
 impl InsertRun {
     fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
-        if calls_code(&self.writer.catalog, values) {
-            return false;
-        }
         let shape =
             |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
         let is_alike = || {
@@ -291,6 +282,7 @@ impl InsertRun {
                 && insert.columns == self.first.columns
                 && values.width == self.maker.given.len()
                 && shape(insert) == shape(&self.first)
+                && self.maker.may_share(&self.writer.catalog, insert, values)
         };
         (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
     }

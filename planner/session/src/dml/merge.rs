@@ -10,7 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::InsertSource;
-use meridian_planner_syntax::statements::merge::Merge;
+use meridian_planner_syntax::statements::merge::{Merge, STORED_SOURCE};
 use meridian_proto::SqlType;
 use meridian_proto::object::TriggerEvent;
 use tokio_util::sync::CancellationToken;
@@ -32,9 +32,10 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let is_outermost = self.begin_parts()?;
+        let scope = self.begin_parts()?;
         let outcome = self.merge_clauses(merge, parameters, cancel).await;
-        self.end_parts(is_outermost, outcome, cancel).await
+        self.results.retain(|(name, _)| name != STORED_SOURCE);
+        self.end_parts(scope, outcome, cancel).await
     }
 
     async fn merge_clauses(
@@ -44,7 +45,15 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("MERGE")?;
-        let (snapshot, _) = self.snapshot_to_write(&merge.table, cancel).await?;
+        let (snapshot, catalog) = self.snapshot_to_write(&merge.table, cancel).await?;
+        let source = merge.source()?;
+        let mut stored = None;
+        if self.clauses_may_disagree(merge, &source, &catalog, parameters) {
+            let changed = Some(catalog.target(&merge.table)?.id);
+            Box::pin(self.spool_query(STORED_SOURCE, &source, &catalog, changed, parameters, cancel)).await?;
+            stored = Some(Box::new(merge.with_stored_source()?));
+        }
+        let merge = stored.as_deref().unwrap_or(merge);
         let mut decisions =
             Box::pin(self.decide(merge, &self.statement_catalog(&snapshot), parameters, cancel)).await?;
         let matched = decisions.as_mut().map(|of| std::mem::take(&mut of.matched));

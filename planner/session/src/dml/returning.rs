@@ -49,9 +49,10 @@ impl Session {
             return returned_columns(written.rows.project(&positions)?, tag);
         }
         let (columns, plan) = {
+            let query = returning.query(written.table)?;
             let catalog = written.into_catalog()?;
             let planning = self.planning(&catalog).with_parameters(parameters);
-            let planned = planning.assigned(&returning.query()?, Assignment::to(Clause::Returning, &[]))?;
+            let planned = planning.assigned(&query, Assignment::to(Clause::Returning, &[]))?;
             (planned.columns.clone(), planning.optimize(planned)?)
         };
         let rows = self.all_rows(self.physical(&plan, cancel).await?, cancel).await?;
@@ -65,9 +66,10 @@ impl Session {
         mut known: Vec<Option<SqlType>>,
     ) -> Result<Described, SqlError> {
         let Some(returning) = returning else { return Ok((or_texts(known), None)) };
+        let query = returning.query(written.table)?;
         let catalog = written.into_catalog()?;
         let planning = self.planning(&catalog).with_types(&known);
-        let columns = planning.assigned(&returning.query()?, Assignment::to(Clause::Returning, &[]))?.columns;
+        let columns = planning.assigned(&query, Assignment::to(Clause::Returning, &[]))?.columns;
         learn_of(&planning, &mut known);
         Ok((or_texts(known), Some(columns)))
     }

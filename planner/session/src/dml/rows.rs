@@ -21,9 +21,12 @@ use meridian_planner_base::typed_values::with_type;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_syntax::statement::Insert;
 use meridian_planner_syntax::statements::constraints::columns_in;
+use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::update_delete::is_default;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -64,6 +67,8 @@ pub(crate) struct RowMaker {
     format: Arc<Format>,
     /// Whether rows get only their defaults, since triggers come before all checks.
     is_draft: bool,
+    /// Whether a default or a check is compiled for one statement only.
+    is_tied_to_statement: bool,
 }
 
 enum Source {
@@ -154,7 +159,13 @@ impl RowMaker {
             enums,
             format,
             is_draft: false,
+            is_tied_to_statement: planning.is_tied_to_statement(),
         })
+    }
+
+    /// Whether an INSERT may share this maker and a snapshot with others. A routine would miss their rows.
+    pub(crate) fn may_share(&self, catalog: &StatementCatalog, insert: &Insert, values: &Values) -> bool {
+        !self.is_tied_to_statement && !catalog.insert_may_run_code(insert, values, &self.defaults, &self.given)
     }
 
     /// Whether a provided NULL is the only reason for which a row can be refused.

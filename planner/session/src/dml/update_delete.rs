@@ -274,7 +274,7 @@ impl Session {
         let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
-        let (query, returning, carried) = queries(change, &table, &planning, is_numbered)?;
+        let (query, returning, carried) = queries(change, &table, &catalog, &planning, is_numbered)?;
         let columns = columns_at(&table, &computed);
         let assignment = Assignment { clause: Clause::Update, columns: &columns, first: table.schema.columns.len() };
         let kept = match reads_only_its_target(change) {
@@ -371,7 +371,7 @@ impl Session {
         let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = &with_stored(catalog, &table);
         let planning = self.planning(catalog).with_types(&known);
-        let (query, returning, carried) = queries(change, &table, &planning, false)?;
+        let (query, returning, carried) = queries(change, &table, catalog, &planning, false)?;
         let schema = written_schema(&table, &valued(&planning, &query, &table, carried.end, &computed)?, carried);
         learn_of(&planning, &mut known);
         self.describe_returning(
@@ -472,13 +472,15 @@ pub(crate) fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> Sta
 fn queries(
     change: &Change,
     table: &Table,
+    catalog: &StatementCatalog,
     planning: &Planning,
     is_numbered: bool,
 ) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
     let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
     if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
         let columns_of = |query: &ast::Query| Ok(planning.bind(query)?.names);
-        (*returning, carried) = returning.joined(table, &change.others, &columns_of)?;
+        (*returning, carried) = returning
+            .joined(table, &change.others, &columns_of, &|name| catalog.namespace_of(name).map(str::to_owned))?;
     }
     let first = table.schema.columns.len() + usize::from(is_numbered);
     Ok((change.rows(table, &carried, is_numbered)?, returning, first..first + carried.len()))

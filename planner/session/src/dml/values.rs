@@ -201,7 +201,7 @@ impl Cells<'_> {
     }
 }
 
-/// Whether the values call a user's routine. Such a statement cannot share a snapshot or a batch with others.
+/// Whether the values call a user's routine.
 pub(crate) fn calls_code(catalog: &StatementCatalog, values: &Values) -> bool {
     let is_routine = |name: &str| catalog.has_routine(name);
     let mut cells = (0..values.rows).flat_map(|row| (0..values.width).map(move |column| values.cell(row, column)));

@@ -111,6 +111,12 @@ impl Session {
                 let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
                 return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
             }
+            Statement::Steps(steps) if steps.steps.is_empty() => {
+                return match options.analyze {
+                    true => Box::pin(self.run_steps(steps, Some(options), parameters, cancel)).await,
+                    false => Box::pin(self.explain(options, &steps.last.statement, parameters, cancel)).await,
+                };
+            }
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
             Statement::LockingQuery(query) => {
                 Box::pin(self.explain_locking(options, query, parameters, cancel)).await?

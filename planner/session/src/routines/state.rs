@@ -26,6 +26,7 @@ use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
+use crate::dml::constraint_checker::StatementParts;
 use crate::query::explain::Watched;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -71,6 +72,8 @@ pub(super) struct Running {
     pub owns_transaction: bool,
     pub has_run_code: bool,
     pub firing: Option<Box<Firing>>,
+    /// `None` unless the statement has several parts.
+    pub parts: Option<StatementParts>,
 }
 
 /// The triggers of a statement.
@@ -156,6 +159,14 @@ impl Code {
     pub(crate) fn reset(&mut self) {
         (self.level, self.running, self.cache) = Default::default();
         *self.host.caller() = Caller::default();
+    }
+
+    pub(crate) fn parts(&self) -> Option<&StatementParts> {
+        self.running.parts.as_ref()
+    }
+
+    pub(crate) fn parts_mut(&mut self) -> &mut Option<StatementParts> {
+        &mut self.running.parts
     }
 
     pub(crate) fn is_firing(&self) -> bool {

@@ -331,14 +331,13 @@ impl ConstraintChecker {
 fn targets_of(steps: &Steps) -> Vec<Target<'_>> {
     let mut targets = Vec::new();
     for step in steps.steps.iter().chain([&steps.last]) {
-        match step {
+        match &step.statement {
             Statement::Insert(insert) => targets.push((&insert.table, LockMode::RowExclusive)),
             Statement::Change(change) => targets.push((&change.target.name, LockMode::RowExclusive)),
             Statement::Merge(merge) => targets.push((&merge.table, LockMode::RowExclusive)),
             Statement::LockingQuery(query) => {
                 targets.extend(query.targets.iter().map(|target| (&target.name, LockMode::RowShare)));
             }
-            Statement::Steps(inner) => targets.extend(targets_of(inner)),
             _ => {}
         }
     }

@@ -244,7 +244,7 @@ fn has_returning(statement: &Statement) -> bool {
     match statement {
         Statement::Insert(insert) => insert.returning.is_some(),
         Statement::Change(change) => change.returning.is_some(),
-        Statement::Steps(_) => true,
+        Statement::Steps(steps) => !steps.steps.is_empty() || has_returning(&steps.last.statement),
         _ => false,
     }
 }

@@ -1,6 +1,8 @@
 //! The targets of SET and of INSERT's list of columns. An assignment to a field or an element becomes one to the whole
 //! column, by forms of expressions that no text can have and that the binder knows.
 
+use std::ops::ControlFlow;
+
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, AccessExpr, Expr, Ident};
@@ -8,6 +10,7 @@ use sqlparser::ast::{self, AccessExpr, Expr, Ident};
 use crate::name::{Name, identifier};
 use crate::spellings::SUBSCRIPTED;
 use crate::trees::{parse_expression, parse_query_text};
+use crate::walk::visit_expressions_mut;
 
 /// The name of the step that [`once`] adds to an expression.
 const ONCE: &str = "meridian.once";
@@ -89,6 +92,20 @@ pub(crate) fn assignments(all: Vec<ast::Assignment>, shown: &Ident) -> Result<As
         }
     }
     Ok(values)
+}
+
+/// Gives another qualifier to the columns whose fields or elements [`assignments`] replaces.
+pub(super) fn qualify_old_values(values: &mut impl ast::VisitMut, qualifier: &[Ident]) {
+    let _: ControlFlow<()> = visit_expressions_mut(values, |value| {
+        if let Expr::CompoundFieldAccess { root, access_chain } = value
+            && as_assignment(access_chain).is_some()
+            && let Expr::Nested(old) = root.as_mut()
+            && let Expr::CompoundIdentifier(names) = old.as_mut()
+        {
+            *names = qualifier.iter().chain(names.last()).cloned().collect();
+        }
+        ControlFlow::Continue(())
+    });
 }
 
 /// The values of `SET (a, b) = ...`. `number` tells a subquery from an equal one in another assignment.

@@ -43,21 +43,36 @@ impl ConflictUpdate {
             }
             ControlFlow::Continue(())
         });
+        // The compiled clause knows the row by the table's name alone. Without a subquery, nothing else has that name.
+        if !update.has_query() {
+            for value in update.values.iter_mut().map(|(_, value)| value).chain(&mut update.condition) {
+                let _: ControlFlow<()> = visit_expressions_mut(value, |expr| {
+                    if let ast::Expr::CompoundIdentifier(names) = expr
+                        && names.len() > 2
+                        && self.target.is_named(table, &names[..names.len() - 1])
+                    {
+                        names.drain(..names.len() - 2);
+                    }
+                    ControlFlow::Continue(())
+                });
+            }
+        }
         Ok(update)
     }
 
     /// A query for the number and the new values of each row that satisfies the condition.
-    pub fn query(&self, shown: &str) -> Result<ast::Query, SqlError> {
-        let (shown, number) = (quote_identifier(shown), quote_identifier(ROW_NUMBER));
+    pub fn query(&self, table: &Table) -> Result<ast::Query, SqlError> {
+        let (shown, alias) = (&self.target.shown, self.target.alias(table));
+        let number = quote_identifier(ROW_NUMBER);
         let rows =
-            format!("\"{EXISTING}\" AS {shown} JOIN \"{OFFERED}\" AS excluded ON {shown}.{number} = excluded.{number}");
+            format!("\"{EXISTING}\" AS {alias} JOIN \"{OFFERED}\" AS excluded ON {shown}.{number} = excluded.{number}");
         select(&format!("SELECT excluded.{number} FROM {rows}"), self.with.clone(), |select| {
             select.projection.extend(numbered_items(self.values.iter().map(|(_, value)| value)));
             select.selection.clone_from(&self.condition);
         })
     }
 
-    fn expressions(&self) -> impl Iterator<Item = &ast::Expr> {
+    pub fn expressions(&self) -> impl Iterator<Item = &ast::Expr> {
         self.values.iter().map(|(_, value)| value).chain(&self.condition)
     }
 }

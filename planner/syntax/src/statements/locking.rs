@@ -8,9 +8,8 @@ use meridian_proto::sqlstate::UNDEFINED_TABLE;
 use sqlparser::ast;
 
 use super::returning::factors;
-use super::update_delete::{Target, numbered_items};
+use super::update_delete::{Target, numbered_items, select};
 use crate::name::{Name, identifier, object_name};
-use crate::trees::parse_query_text;
 
 #[derive(Clone, Debug)]
 pub struct LockingQuery {
@@ -78,7 +77,8 @@ impl LockingQuery {
         let mut columns = Vec::new();
         for (target, table) in locked {
             let names = table.schema.columns.iter().map(|column| ast::Ident::with_quote('"', &column.name));
-            columns.extend(names.map(|name| ast::Expr::CompoundIdentifier(vec![target.shown.clone(), name])));
+            let qualifier = if target.has_alias { vec![target.shown.clone()] } else { target.qualifier(table) };
+            columns.extend(names.map(|name| ast::Expr::CompoundIdentifier([qualifier.clone(), vec![name]].concat())));
         }
         let mut query = self.rows.clone();
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
@@ -99,5 +99,6 @@ fn take_window(query: &mut ast::Query) -> Result<Option<Arc<ast::Query>>, SqlErr
         return Ok(None);
     }
     let [offset, limit] = parts.map(|part| part.unwrap_or_else(|| "NULL".to_owned()));
-    parse_query_text(&format!("SELECT ({offset})::bigint AS skipped, ({limit})::bigint AS taken")).map(Some)
+    let text = format!("SELECT ({offset})::bigint AS skipped, ({limit})::bigint AS taken");
+    Ok(Some(Arc::new(select(&text, query.with.clone(), |_| {})?)))
 }

@@ -1,5 +1,5 @@
 //! MERGE. It becomes one UPDATE, DELETE or INSERT for each WHEN clause, each of which evaluates the source and the
-//! conditions anew. A statement in which these are volatile runs in another form, [`Decided`].
+//! conditions anew. A source whose rows may vary is stored first. Conditions that may vary need the form [`Decided`].
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
@@ -7,13 +7,14 @@ use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, Expr};
 
 use super::assignments::{Assignments, Destination, as_tuple, assignments, is_default, once, whole_columns};
-use super::returning::shown_name;
 use super::update_delete::{Change, Target, all_of, numbered_items, select};
 use crate::name::Name;
 use crate::statement::{Insert, InsertSource};
 
-/// Name of the relation with the rows of a source that is read once.
-pub const SOURCE: &str = "meridian.source";
+/// Alias that makes the binder show all columns of a source's relations as one list.
+pub const FLAT_SOURCE: &str = "meridian.flat";
+/// Name of the relation with the rows of that list. As an alias, it makes the binder read them in place of the source.
+pub const STORED_SOURCE: &str = "meridian.source";
 
 #[derive(Clone, Debug)]
 pub struct Merge {
@@ -22,16 +23,41 @@ pub struct Merge {
     /// The INSERTs of WHEN NOT MATCHED, each with the positions in its list that are DEFAULT.
     pub unmatched: Vec<(Insert, Vec<bool>)>,
     pub decided: Decided,
+    tree: ast::Merge,
+    with: Option<ast::With>,
+}
+
+impl Merge {
+    /// Query for the rows of [`STORED_SOURCE`].
+    pub fn source(&self) -> Result<ast::Query, SqlError> {
+        select("SELECT *", self.with.clone(), |select| select.from = from(self.source_as(FLAT_SOURCE)))
+    }
+
+    /// The statement as it reads [`STORED_SOURCE`].
+    pub fn with_stored_source(&self) -> Result<Self, SqlError> {
+        let tree = ast::Merge { source: self.source_as(STORED_SOURCE), ..self.tree.clone() };
+        let mut stored = merge(tree, self.with.clone())?;
+        for ((insert, _), (original, _)) in stored.unmatched.iter_mut().zip(&self.unmatched) {
+            insert.overrides = original.overrides;
+        }
+        Ok(stored)
+    }
+
+    fn source_as(&self, alias: &str) -> ast::TableFactor {
+        let name = ast::Ident::with_quote('"', alias);
+        ast::TableFactor::NestedJoin {
+            table_with_joins: Box::new(ast::TableWithJoins { relation: self.tree.source.clone(), joins: Vec::new() }),
+            alias: Some(ast::TableAlias { explicit: true, name, columns: Vec::new(), at: None }),
+        }
+    }
 }
 
 /// Queries that evaluate each condition once for a row. Their rows have the number of the clause among
 /// [`Merge::matched`] or [`Merge::unmatched`], and then the values of all clauses, one after the other.
 #[derive(Clone, Debug)]
 pub struct Decided {
-    /// Queries of which one is volatile if the source or a condition is.
+    /// Queries of which one may vary if a condition may.
     pub probes: Vec<ast::Query>,
-    /// The rows for [`SOURCE`]; `None` if the source is a join, which stays in the queries.
-    pub source: Option<ast::Query>,
     /// The matched rows with all values, and the number of their clause.
     pub matched: (Change, Expr),
     pub unmatched: ast::Query,
@@ -46,12 +72,9 @@ struct Clauses {
     values: Vec<Vec<(String, Expr)>>,
 }
 
-pub(crate) fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlError> {
+pub(crate) fn merge(parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlError> {
     let target = Target::of_factor(&parsed.table)?;
-    target.unqualify(&mut parsed);
-    if let ast::TableFactor::Table { name, .. } = &mut parsed.table {
-        *name = target.beside(&with);
-    }
+    let tree = parsed.clone();
     let partner = select("SELECT 1", None, |select| {
         (select.from, select.selection) = (from(parsed.table.clone()), Some(*parsed.on.clone()))
     })?;
@@ -81,7 +104,8 @@ pub(crate) fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<M
         sides[side].values.extend(values);
     }
     let table = rows.target.name.clone();
-    Ok(Merge { table, matched, unmatched, decided: decided(rows, parsed.table, joins, &sides)? })
+    let with = rows.with.clone();
+    Ok(Merge { table, matched, unmatched, decided: decided(rows, parsed.table, joins, &sides)?, tree, with })
 }
 
 fn change_of(action: ast::MergeAction, rows: Change) -> Result<Change, SqlError> {
@@ -135,15 +159,10 @@ fn decided(
         query(vec![matched.choice()], [from(target), rows.others.clone()].concat(), Some(&on))?,
         query(vec![unmatched.choice()], rows.others.clone(), None)?,
     ];
-    let (mut source, mut others) = (None, rows.others.clone());
-    if let Some(shown) = shown_name(&rows.others[0].relation) {
-        source = Some(select("SELECT *", rows.with.clone(), |select| select.from.clone_from(&rows.others))?);
-        select(&format!("SELECT 1 FROM \"{SOURCE}\" AS {shown}"), None, |select| others.clone_from(&select.from))?;
-    }
     let inserted = [unmatched.number()].into_iter().chain(unmatched.guarded().into_iter().map(|(_, value)| value));
-    let unmatched = query(inserted.collect(), others.clone(), Some(&alone))?;
-    let change = Change { others, selection: Some(on), values: Some(matched.guarded()), ..rows };
-    Ok(Decided { probes, source, matched: (change, matched.number()), unmatched })
+    let unmatched = query(inserted.collect(), rows.others.clone(), Some(&alone))?;
+    let change = Change { selection: Some(on), values: Some(matched.guarded()), ..rows };
+    Ok(Decided { probes, matched: (change, matched.number()), unmatched })
 }
 
 impl Clauses {

@@ -8,7 +8,7 @@ use meridian_proto::modifier::Modifier;
 use sqlparser::ast;
 
 use super::update_delete::{Target, any_expression, has_query, select, value_name};
-use crate::name::identifier;
+use crate::name::{Name, identifier};
 use crate::output_names;
 use crate::type_names::field_places;
 use crate::walk::visit_expressions_mut;
@@ -20,7 +20,7 @@ pub const WRITTEN: &str = "meridian.written";
 pub struct Returning {
     target: Target,
     with: Option<ast::With>,
-    items: Vec<ast::SelectItem>,
+    pub items: Vec<ast::SelectItem>,
 }
 
 impl Returning {
@@ -32,8 +32,8 @@ impl Returning {
         has_query(&self.items)
     }
 
-    pub fn query(&self) -> Result<ast::Query, SqlError> {
-        let text = format!("SELECT 1 FROM \"{WRITTEN}\" AS {}", self.target.shown);
+    pub fn query(&self, table: &Table) -> Result<ast::Query, SqlError> {
+        let text = format!("SELECT 1 FROM \"{WRITTEN}\" AS {}", self.target.alias(table));
         select(&text, self.with.clone(), |select| select.projection.clone_from(&self.items))
     }
 
@@ -54,29 +54,47 @@ impl Returning {
     }
 
     /// The clause for a statement with further tables, and the columns of those tables that must be carried along
-    /// behind the written rows. `columns_of` gives the names of a query's columns.
+    /// behind the written rows. `columns_of` gives the names of a query's columns, and `schema_of` a relation's schema.
     pub fn joined(
         &self,
         table: &Table,
         others: &[ast::TableWithJoins],
         columns_of: &dyn Fn(&ast::Query) -> Result<Vec<String>, SqlError>,
+        schema_of: &dyn Fn(&Name) -> Option<String>,
     ) -> Result<(Self, Vec<ast::Expr>), SqlError> {
+        let is_namesake = |name: &ast::Ident| identifier(name) == identifier(&self.target.shown);
+        let has_namesake = factors(others).filter_map(shown_name).any(is_namesake);
+        let qualifier_of = |factor: &ast::TableFactor| {
+            let namesake = Target::of_factor(factor).ok().filter(|other| !other.has_alias && is_namesake(&other.shown));
+            let schema = namesake.and_then(|other| schema_of(&other.name));
+            let schema = schema.map(|schema| ast::Ident::with_quote('"', schema));
+            Some(schema.into_iter().chain([shown_name(factor)?.clone()]).collect::<Vec<_>>())
+        };
+        if has_namesake && !self.target.has_alias {
+            // The written rows stand alone in their query, where a name of both tables would not be ambiguous.
+            let text = format!("SELECT 1 FROM {}", ast::ObjectName::from(self.target.qualifier(table)));
+            columns_of(&select(&text, self.with.clone(), |all| {
+                all.projection.clone_from(&self.items);
+                all.from.extend_from_slice(others);
+            })?)?;
+        }
         let mut items = Vec::new();
         for item in &self.items {
-            let tables = match item {
-                ast::SelectItem::Wildcard(_) => {
-                    std::iter::once(&self.target.shown).chain(factors(others).filter_map(shown_name)).collect()
-                }
+            let tables: Vec<Vec<ast::Ident>> = match item {
+                ast::SelectItem::Wildcard(_) => std::iter::once(self.target.qualifier(table))
+                    .chain(factors(others).filter_map(qualifier_of))
+                    .collect(),
                 ast::SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                    Vec::from_iter(name.0.last().and_then(|part| part.as_ident()))
+                    vec![name.0.iter().filter_map(|part| part.as_ident().cloned()).collect()]
                 }
                 _ => {
                     items.push(item.clone());
                     continue;
                 }
             };
-            for shown in tables {
-                let columns = match identifier(shown) == identifier(&self.target.shown) {
+            for qualifier in tables {
+                let shown = ast::ObjectName::from(qualifier.clone());
+                let columns = match self.target.is_named(table, &qualifier) {
                     true => {
                         table.schema.columns.iter().filter(|of| !of.is_hidden()).map(|of| of.name.clone()).collect()
                     }
@@ -85,7 +103,7 @@ impl Returning {
                     })?)?,
                 };
                 let column = |name: String| {
-                    ast::Expr::CompoundIdentifier(vec![shown.clone(), ast::Ident::with_quote('"', name)])
+                    ast::Expr::CompoundIdentifier([qualifier.clone(), vec![ast::Ident::with_quote('"', name)]].concat())
                 };
                 items.extend(columns.into_iter().map(column).map(ast::SelectItem::UnnamedExpr));
             }
@@ -178,7 +196,7 @@ pub fn factors(from: &[ast::TableWithJoins]) -> impl Iterator<Item = &ast::Table
     from.iter().flat_map(|from| std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)))
 }
 
-pub(super) fn shown_name(factor: &ast::TableFactor) -> Option<&ast::Ident> {
+fn shown_name(factor: &ast::TableFactor) -> Option<&ast::Ident> {
     match factor {
         ast::TableFactor::Table { alias: None, name, .. } => name.0.last()?.as_ident(),
         ast::TableFactor::Table { alias, .. }

@@ -7,17 +7,18 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::HIDDEN_PREFIX;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use meridian_proto::workspace::workspace_of;
 use sqlparser::ast;
 
-use super::assignments::assignments;
 pub use super::assignments::is_default;
+use super::assignments::{assignments, qualify_old_values};
 use super::returning::Returning;
-use crate::name::{Name, identifier, object_name};
-use crate::spellings::{CONDITION_QUOTE, NO_CTE, is_only};
+use crate::name::{Name, TEMPORARY, identifier, object_name};
+use crate::spellings::{ALIAS_SCHEMA, CONDITION_QUOTE, is_only};
 use crate::statement::{ConflictTarget, ConflictUpdate, OnConflict, Statement};
 use crate::tokens::Cursor;
 use crate::trees::{parse_query_text, parse_sql};
-use crate::walk::{visit_expressions, visit_expressions_mut, visit_relations};
+use crate::walk::{visit_expressions, visit_relations};
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
 pub const ROW_NUMBER: &str = "meridian.row";
@@ -47,6 +48,7 @@ pub struct Target {
     written: ast::ObjectName,
     /// Name that the statement's expressions use for the table.
     pub shown: ast::Ident,
+    pub(super) has_alias: bool,
     /// ONLY, which excludes all rows of a hypertable.
     is_only: bool,
 }
@@ -54,7 +56,7 @@ pub struct Target {
 impl Target {
     pub(crate) fn try_new(name: &ast::ObjectName, alias: Option<&ast::Ident>) -> Result<Self, SqlError> {
         let shown = alias.or_else(|| name.0.last()?.as_ident()).ok_or_else(no_table)?.clone();
-        Ok(Self { name: object_name(name)?, written: name.clone(), shown, is_only: false })
+        Ok(Self { name: object_name(name)?, written: name.clone(), shown, has_alias: alias.is_some(), is_only: false })
     }
 
     pub(crate) fn of_factor(factor: &ast::TableFactor) -> Result<Self, SqlError> {
@@ -62,39 +64,43 @@ impl Target {
         Ok(Self { is_only: is_only(factor), ..Self::try_new(name, alias.as_ref().map(|alias| &alias.name))? })
     }
 
-    /// The table's name in a query with these CTEs. None of them can be the target.
-    pub(crate) fn beside(&self, with: &Option<ast::With>) -> ast::ObjectName {
-        let mut name = self.written.clone();
-        let mut ctes = with.iter().flat_map(|with| &with.cte_tables);
-        if self.name.schema.is_none() && ctes.any(|cte| identifier(&cte.alias.name) == self.name.name) {
-            name.0.insert(0, ast::ObjectNamePart::Identifier(ast::Ident::with_quote('"', NO_CTE)));
+    /// The schema that may precede [`Self::shown`]; `None` if an alias gives the table another name.
+    fn schema<'a>(&'a self, table: &'a Table) -> Option<&'a str> {
+        let written = self.name.schema.as_deref().filter(|schema| *schema != TEMPORARY);
+        (identifier(&self.shown) == self.name.name).then(|| written.unwrap_or(&table.namespace))
+    }
+
+    /// The name that tells the table from one of another schema.
+    pub(super) fn qualifier(&self, table: &Table) -> Vec<ast::Ident> {
+        let schema = self.schema(table).map(|schema| ast::Ident::with_quote('"', schema));
+        schema.into_iter().chain([self.shown.clone()]).collect()
+    }
+
+    /// The alias by which other rows answer to all names of the table.
+    pub(super) fn alias(&self, table: &Table) -> String {
+        match self.schema(table) {
+            Some(schema) => format!("{} (\"{ALIAS_SCHEMA}\", {})", self.shown, ast::Ident::with_quote('"', schema)),
+            None => self.shown.to_string(),
         }
-        name
+    }
+
+    /// Whether a qualifier outside of subqueries means the table.
+    pub(super) fn is_named(&self, table: &Table, qualifier: &[ast::Ident]) -> bool {
+        let is_schema = |written: String| {
+            let is_temporary = written == TEMPORARY && workspace_of(&table.namespace).is_some();
+            self.schema(table).is_some_and(|schema| is_temporary || schema == written)
+        };
+        let mut parts = qualifier.iter().rev().map(identifier);
+        parts.next() == Some(identifier(&self.shown)) && parts.next().is_none_or(is_schema)
     }
 
     /// Whether an expression is a column of the table; `None` if it is no column at all.
     pub(crate) fn has_column(&self, table: &Table, expr: &ast::Expr) -> Option<bool> {
         match expr {
             ast::Expr::Identifier(name) => Some(table.schema.position(&identifier(name)).is_some()),
-            ast::Expr::CompoundIdentifier(names) => {
-                Some(names.len() == 2 && identifier(&names[0]) == identifier(&self.shown))
-            }
+            ast::Expr::CompoundIdentifier(names) => Some(self.is_named(table, names.split_last()?.1)),
             _ => None,
         }
-    }
-
-    /// Removes the schema from `schema.table.column`, since queries know the table by an alias.
-    pub(crate) fn unqualify(&self, node: &mut impl ast::VisitMut) {
-        let _: ControlFlow<()> = visit_expressions_mut(node, |expr| {
-            if let ast::Expr::CompoundIdentifier(names) = expr
-                && let [schema, table, _] = names.as_slice()
-                && Some(identifier(schema)) == self.name.schema
-                && identifier(table) == self.name.name
-            {
-                names.remove(0);
-            }
-            ControlFlow::Continue(())
-        });
     }
 }
 
@@ -119,12 +125,18 @@ impl Change {
     /// values.
     pub fn rows(&self, table: &Table, carried: &[ast::Expr], is_numbered: bool) -> Result<ast::Query, SqlError> {
         let has_hidden = table.schema.columns.iter().any(|column| column.is_hidden());
-        let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.beside(&self.with).to_string() };
-        let shown = &self.target.shown;
-        let mut rows = format!("{name} AS {shown}");
+        let target = &self.target;
+        let mut rows = match (has_hidden, target.has_alias) {
+            (true, _) => format!("\"{STORED}\" AS {}", target.alias(table)),
+            (false, true) => format!("{} AS {}", target.written, target.alias(table)),
+            (false, false) => target.written.to_string(),
+        };
         if is_numbered {
-            rows = format!("(SELECT *, row_number() OVER () AS \"{ROW_NUMBER}\" FROM {rows}) AS {shown}");
+            rows =
+                format!("(SELECT *, row_number() OVER () AS \"{ROW_NUMBER}\" FROM {rows}) AS {}", target.alias(table));
         }
+        let qualifier = if self.others.is_empty() { vec![target.shown.clone()] } else { target.qualifier(table) };
+        let shown = ast::ObjectName::from(qualifier.clone());
         select(&format!("SELECT {shown}.* FROM {rows}"), self.with.clone(), |select| {
             if let ast::TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
                 && let ast::SetExpr::Select(numbered) = subquery.body.as_mut()
@@ -133,6 +145,9 @@ impl Change {
                 numbered.selection = self.selection.as_ref().and_then(|all| self.own_conditions(table, all));
             }
             select.projection.extend(numbered_items(carried.iter().chain(self.computed().map(|(_, value)| value))));
+            if qualifier.len() > 1 {
+                qualify_old_values(&mut select.projection, &qualifier);
+            }
             select.from.extend_from_slice(&self.others);
             select.selection.clone_from(&self.selection);
             if self.target.is_only && table.hypertable().is_some() {
@@ -160,11 +175,10 @@ impl Change {
     }
 }
 
-pub(crate) fn delete(mut delete: ast::Delete, with: Option<ast::With>) -> Result<Change, SqlError> {
+pub(crate) fn delete(delete: ast::Delete, with: Option<ast::With>) -> Result<Change, SqlError> {
     let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
     let is_postgresql = delete.tables.is_empty() && delete.order_by.is_empty() && delete.limit.is_none();
     let target = only_table(from, is_postgresql)?;
-    target.unqualify(&mut delete);
     let returning = delete.returning.map(|items| Returning::new(&target, &with, items));
     Ok(Change {
         target,
@@ -176,10 +190,9 @@ pub(crate) fn delete(mut delete: ast::Delete, with: Option<ast::With>) -> Result
     })
 }
 
-pub(crate) fn update(mut update: ast::Update, with: Option<ast::With>) -> Result<Change, SqlError> {
+pub(crate) fn update(update: ast::Update, with: Option<ast::With>) -> Result<Change, SqlError> {
     let is_postgresql = update.or.is_none() && update.order_by.is_empty() && update.limit.is_none();
     let target = only_table(std::slice::from_ref(&update.table), is_postgresql)?;
-    target.unqualify(&mut update);
     let others = match update.from {
         None => Vec::new(),
         Some(ast::UpdateTableFromKind::AfterSet(from)) => from,
@@ -219,9 +232,10 @@ pub(crate) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 
 pub(crate) fn on_conflict(
     conflict: ast::OnConflict,
-    shown: String,
+    table: &Target,
     with: Option<ast::With>,
 ) -> Result<OnConflict, SqlError> {
+    let shown = identifier(&table.shown);
     let target = match conflict.conflict_target {
         None => ConflictTarget::Any,
         Some(ast::ConflictTarget::Columns(mut parts)) => {
@@ -238,7 +252,7 @@ pub(crate) fn on_conflict(
         }
         ast::OnConflictAction::DoUpdate(update) => {
             let values = assignments(update.assignments, &ast::Ident::with_quote('"', &shown))?;
-            Some(ConflictUpdate { with, values, condition: update.selection })
+            Some(ConflictUpdate { target: table.clone(), with, values, condition: update.selection })
         }
     };
     Ok(OnConflict { target, update, shown })

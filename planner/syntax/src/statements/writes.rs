@@ -1,23 +1,26 @@
 //! Parses statements that write rows. Parts of a statement that write or lock become steps, which run before it.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use sqlparser::ast::{self, VisitMut};
+use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::assignments::{Destination, whole_columns};
+use super::cte_names::{disambiguate, name_of};
 use super::insert_values::Values;
 use super::locking::locking_query;
 use super::merge::{foreign_syntax, merge};
 use super::returning::Returning;
+use super::shared_ctes::{StatementCtes, statement_wide, write_of};
 use super::update_delete;
 use super::update_delete::value_name;
 use super::update_delete::{Target, has_query, numbered_items, select};
-use crate::name::{Name, identifier};
+use crate::name::Name;
 use crate::statement::{Insert, InsertSource, Query, Statement};
 use crate::tokens::{Cursor, tokenize};
 use crate::trees::parse_sql;
@@ -26,8 +29,38 @@ use crate::walk::{Walk, WalkMut};
 #[derive(Clone, Debug)]
 pub struct Steps {
     /// Statements whose results the later ones read as relations, named by [`step_name`].
-    pub steps: Vec<Statement>,
-    pub last: Statement,
+    pub steps: Vec<StatementPart>,
+    pub last: StatementPart,
+    pub ctes: StatementCtes,
+}
+
+#[derive(Clone, Debug)]
+pub struct StatementPart {
+    /// The part with its own copy of each CTE.
+    pub statement: Statement,
+    /// Number of the statement's CTEs that precede the part.
+    pub cte_count: usize,
+    tree: ast::Statement,
+    overrides: bool,
+}
+
+impl StatementPart {
+    fn try_new(tree: ast::Statement, ctes: &StatementCtes) -> Result<Self, SqlError> {
+        let cte_count = ctes.all().len();
+        Ok(Self { statement: converted(tree.clone(), ctes.first(cte_count))?, cte_count, tree, overrides: false })
+    }
+
+    /// The part as it reads the CTEs that are stored by now.
+    pub fn reading(&self, ctes: &StatementCtes) -> Result<Statement, SqlError> {
+        if !ctes.has_stored {
+            return Ok(self.statement.clone());
+        }
+        let mut statement = converted(self.tree.clone(), ctes.first(self.cte_count))?;
+        if self.overrides {
+            override_identity(&mut statement);
+        }
+        Ok(statement)
+    }
 }
 
 pub fn step_name(index: usize) -> String {
@@ -76,14 +109,26 @@ pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         tokens.to_mut().insert(join.start, open);
     }
     let mut statement = with_steps(parse_sql(cursor.text, &tokens)?)?;
-    match &mut statement {
-        Statement::Insert(insert) => Arc::make_mut(insert).overrides = overriding.is_some(),
+    if overriding.is_some() {
+        override_identity(&mut statement);
+    }
+    Ok(statement)
+}
+
+/// Applies OVERRIDING SYSTEM VALUE.
+fn override_identity(statement: &mut Statement) {
+    match statement {
+        Statement::Insert(insert) => Arc::make_mut(insert).overrides = true,
         Statement::Merge(merge) => {
-            Arc::make_mut(merge).unmatched.iter_mut().for_each(|(insert, _)| insert.overrides = overriding.is_some())
+            Arc::make_mut(merge).unmatched.iter_mut().for_each(|(insert, _)| insert.overrides = true)
+        }
+        Statement::Steps(steps) => {
+            let last = &mut Arc::make_mut(steps).last;
+            last.overrides = true;
+            override_identity(&mut last.statement);
         }
         _ => {}
     }
-    Ok(statement)
 }
 
 /// The tokens between USING and the last ON of a MERGE, if they are a join.
@@ -115,51 +160,48 @@ pub(crate) fn writes_or_locks(query: &ast::Query) -> bool {
 }
 
 fn is_write(query: &ast::Query) -> bool {
-    matches!(
-        *query.body,
-        ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) | ast::SetExpr::Merge(_)
-    )
+    write_of(query).is_some()
 }
 
 /// Converts a statement, with its parts that write or lock as steps.
 pub(crate) fn with_steps(mut statement: ast::Statement) -> Result<Statement, SqlError> {
-    let mut hoist = Hoist::default();
-    if let ast::Statement::Query(query) = &mut statement {
-        if let Some(mut with) = query.with.take() {
-            for mut cte in std::mem::take(&mut with.cte_tables) {
-                if is_write(&cte.query) {
-                    hoist.within(&mut cte.query.body)?;
-                    hoist.take(&mut cte.query)?;
-                }
-                hoist.within(&mut cte.query)?;
-                hoist.with.get_or_insert_with(|| with.clone()).cte_tables.push(cte);
-            }
-        }
-        hoist.within(&mut query.body)?;
-    } else {
-        hoist.within(&mut statement)?;
+    let mut hoist = Hoist { is_query: matches!(statement, ast::Statement::Query(_)), ..Hoist::default() };
+    if disambiguate(&mut statement)? {
+        hoist.statement_wide = statement_wide(&statement);
     }
-    let last = converted(statement, hoist.with)?;
-    Ok(if hoist.steps.is_empty() { last } else { Statement::Steps(Steps { steps: hoist.steps, last }.into()) })
+    statement.walk_mut(&mut hoist).break_value().map_or(Ok(()), Err)?;
+    let Hoist { steps, mut ctes, .. } = hoist;
+    let shares = ctes.find_shared(steps.iter().map(|step| &step.tree).chain([&statement]));
+    if steps.is_empty() && !shares {
+        return converted(statement, ctes.first(ctes.all().len()));
+    }
+    Ok(Statement::Steps(Steps { steps, last: StatementPart::try_new(statement, &ctes)?, ctes }.into()))
 }
 
-/// Replaces queries by the results of steps.
+/// Replaces queries by the results of steps, and gathers the CTEs of the whole statement.
 #[derive(Default)]
 struct Hoist {
-    steps: Vec<Statement>,
-    /// The common table expressions so far.
-    with: Option<ast::With>,
+    steps: Vec<StatementPart>,
+    ctes: StatementCtes,
+    /// Names of the CTEs to gather.
+    statement_wide: HashSet<String>,
+    /// Whether the outermost query is the statement itself.
+    is_query: bool,
+    /// Number of queries around the node at hand.
+    depth: usize,
+    /// Whether the node lies in a CTE of the statement's top level.
+    is_in_top_cte: bool,
 }
 
 impl Hoist {
-    fn within(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
-        WalkMut::walk_mut(node, self).break_value().map_or(Ok(()), Err)
+    fn is_at_top(&self) -> bool {
+        self.is_query && self.depth == 1
     }
 
     fn take(&mut self, query: &mut ast::Query) -> Result<(), SqlError> {
         let result = select(&format!("SELECT * FROM \"{}\"", step_name(self.steps.len())), None, |_| {})?;
         let step = ast::Statement::Query(Box::new(std::mem::replace(query, result)));
-        self.steps.push(converted(step, self.with.clone())?);
+        self.steps.push(StatementPart::try_new(step, &self.ctes)?);
         Ok(())
     }
 }
@@ -167,14 +209,36 @@ impl Hoist {
 impl ast::VisitorMut for Hoist {
     type Break = SqlError;
 
+    fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
+        self.depth += 1;
+        let Some(mut with) = query.with.take() else { return ControlFlow::Continue(()) };
+        let was_in_top_cte = self.is_in_top_cte;
+        self.is_in_top_cte |= self.is_at_top();
+        for mut cte in std::mem::take(&mut with.cte_tables) {
+            if self.statement_wide.contains(&name_of(&cte)) {
+                cte.query.walk_mut(self)?;
+                self.ctes.push(cte, &with);
+            } else {
+                with.cte_tables.push(cte);
+            }
+        }
+        self.is_in_top_cte = was_in_top_cte;
+        query.with = (!with.cte_tables.is_empty()).then_some(with);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
-        if is_write(query) {
+        let is_step = !self.is_at_top() && (is_write(query) || !query.locks.is_empty());
+        self.depth -= 1;
+        if !is_step {
+            return ControlFlow::Continue(());
+        }
+        if is_write(query) && !(self.is_in_top_cte && self.is_at_top()) {
             return ControlFlow::Break(SqlError::unsupported(
                 "WITH clause containing a data-modifying statement must be at the top level",
             ));
         }
-        let taken = if query.locks.is_empty() { Ok(()) } else { self.take(query) };
-        taken.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        self.take(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }
 
@@ -211,8 +275,6 @@ fn prepend(with: Option<ast::With>, query: &mut ast::Query) {
 fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, SqlError> {
     let ast::TableObject::TableName(name) = &insert.table else { return Err(foreign_syntax()) };
     let target = Target::try_new(name, insert.table_alias.as_ref().map(|alias| &alias.alias))?;
-    target.unqualify(&mut insert.returning);
-    target.unqualify(&mut insert.on);
     let returning = insert.returning.map(|items| Returning::new(&target, &with, items));
     let destinations = insert.columns.iter().map(Destination::try_new).collect::<Result<Vec<_>, _>>()?;
     let mut columns = destinations.iter().map(|of| of.column.clone()).collect();
@@ -225,9 +287,7 @@ fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, Sq
     };
     let conflict = match insert.on {
         None => None,
-        Some(ast::OnInsert::OnConflict(conflict)) => {
-            Some(update_delete::on_conflict(conflict, identifier(&target.shown), with)?)
-        }
+        Some(ast::OnInsert::OnConflict(conflict)) => Some(update_delete::on_conflict(conflict, &target, with)?),
         Some(_) => return Err(foreign_syntax()),
     };
     Ok(Insert { table: target.name, columns, source, conflict, returning, overrides: false })

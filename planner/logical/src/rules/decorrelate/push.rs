@@ -2,6 +2,7 @@
 //! separately for each set of values of the outer columns. Those values, the keys, are added to the subquery's rows.
 
 mod aggregate;
+mod ctes;
 mod first_rows;
 mod gaps;
 mod join;
@@ -9,12 +10,12 @@ mod recursive;
 
 use std::sync::Arc;
 
-use arrow::datatypes::FieldRef;
+use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Column, DFSchema, DataFusionError, Result, TableReference};
 use datafusion::logical_expr::expr::Alias;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    BinaryExpr, Distinct, DistinctOn, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder, MaterializedCte,
+    BinaryExpr, Distinct, DistinctOn, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder,
     MaterializedCtePlan, Operator, Sort, SortExpr, Union, Unnest,
 };
 use meridian_planner_base::error::SqlError;
@@ -86,6 +87,9 @@ impl<'a> Domain<'a> {
 
     /// The key that has the values of an outer column.
     fn key_of(&self, column: &Column, keys: &[Column]) -> Option<OuterColumn> {
+        if self.rows.number() == Some(column) {
+            return Some((keys[0].clone(), Arc::new(Field::new(&column.name, DataType::UInt64, true))));
+        }
         let place = self.columns.iter().position(|(outer, _)| outer == column)?;
         let (_, field) = &self.columns[place];
         Some((keys[place + usize::from(self.rows.number().is_some())].clone(), Arc::clone(field)))
@@ -146,11 +150,7 @@ impl<'a> Domain<'a> {
                 let plan = Unnest::try_new(Arc::new(input), unnest.exec_columns.clone(), unnest.options.clone())?;
                 Ok(Pushed { plan: LogicalPlan::Unnest(plan), keys })
             }
-            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) if !self.names_outer(&cte.cte)? => {
-                let Pushed { plan, keys } = self.push(&cte.continuation)?;
-                let cte = MaterializedCte::try_new(cte.id, cte.name.clone(), Arc::clone(&cte.cte), Arc::new(plan))?;
-                Ok(Pushed { plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)), keys })
-            }
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => self.cte(cte, &|readers| self.push(readers)),
             LogicalPlan::RecursiveQuery(query) => self.recursive(query),
             LogicalPlan::TableScan(scan) => match self.work_rows(scan)? {
                 Some(rows) => Ok(rows),

@@ -88,30 +88,6 @@ impl Session {
         Ok(done("SET CONSTRAINTS"))
     }
 
-    /// Begins a statement with several parts. Returns false if it lies within such a statement.
-    pub(crate) fn begin_parts(&mut self) -> Result<bool, SqlError> {
-        let replaced = self.open_mut()?.replaced_mut();
-        let is_outermost = replaced.is_none();
-        replaced.get_or_insert_default();
-        Ok(is_outermost)
-    }
-
-    /// Ends that statement. Its foreign keys must hold now.
-    pub(crate) async fn end_parts(
-        &mut self,
-        is_outermost: bool,
-        outcome: Result<Outcome, SqlError>,
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        if is_outermost {
-            *self.open_mut()?.replaced_mut() = None;
-            if outcome.is_ok() {
-                Box::pin(self.check_deferred(false, cancel)).await?;
-            }
-        }
-        outcome
-    }
-
     /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now.
     pub(crate) async fn check_deferred(&mut self, commits: bool, cancel: &CancellationToken) -> Result<(), SqlError> {
         let Some(deferral) = self.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };

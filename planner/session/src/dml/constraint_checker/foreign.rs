@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
+use datafusion::execution::memory_pool::MemoryReservation;
 use futures::TryStreamExt;
 use meridian_client::cluster::Lock;
 use meridian_pgtypes::Format;
@@ -15,6 +16,7 @@ use meridian_planner_logical::plan::Planning;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
 use meridian_proto::{SqlType, Ts};
 
@@ -26,6 +28,15 @@ use crate::ddl::constraints::{MIXED_NULLS, referring};
 use crate::dml::rows::RowMaker;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
+
+/// A table, its deleted rows, and their new versions if they were updated.
+type TableChange = (Arc<Table>, RecordBatch, RecordBatch);
+
+/// Changes of referenced tables whose foreign keys wait for the end of the statement.
+pub(super) struct PendingActions {
+    pub changes: Vec<TableChange>,
+    pub memory: MemoryReservation,
+}
 
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {
@@ -288,10 +299,25 @@ impl ConstraintChecker {
         come: RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        let format = Arc::clone(&self.environment.format);
         self.replace(table, &gone, &come, snapshot, false).await?;
+        if let Some(actions) = &mut self.actions
+            && gone.num_rows() > 0
+            && !referring(&self.catalog, table.id).is_empty()
+        {
+            actions.memory.try_grow(batch_bytes(&gone) + batch_bytes(&come))?;
+            actions.changes.push((Arc::clone(table), gone, come));
+            self.command.0 += 1;
+            self.referenced.clear();
+            return Ok(());
+        }
+        self.follow_all(vec![(Arc::clone(table), gone, come)]).await
+    }
+
+    /// Runs the actions and checks of foreign keys for written changes, and for the changes that follow from them.
+    pub(super) async fn follow_all(&mut self, changes: Vec<TableChange>) -> Result<(), SqlError> {
+        let format = Arc::clone(&self.environment.format);
         // A list instead of recursion: a chain of references may be as long as its table.
-        let mut written = std::collections::VecDeque::from([(Arc::clone(table), gone, come)]);
+        let mut written = std::collections::VecDeque::from(changes);
         while let Some((table, gone, come)) = written.pop_front() {
             self.command.0 += 1;
             self.referenced.clear();

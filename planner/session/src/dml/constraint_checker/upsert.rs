@@ -96,7 +96,7 @@ impl Upsert {
             // Errors of the query must not wait for the first conflict.
             learn_types(conflict, table, session, catalog, &mut types_of(parameters))?;
             NewValues::Queried(Box::new(Queried {
-                query: update.query(&conflict.shown)?,
+                query: update.query(table)?,
                 catalog: catalog.clone(),
                 parameters: parameters.to_vec(),
             }))
@@ -223,7 +223,7 @@ pub(crate) fn learn_types(
     let catalog = with_pairs(catalog, &none, &none)?;
     let planning = session.planning(&catalog).with_types(known);
     if update.has_query() {
-        valued(&planning, &update.query(&conflict.shown)?, table, 1, &given)?;
+        valued(&planning, &update.query(table)?, table, 1, &given)?;
     } else {
         values_of(&update, table, &given, &columns(table, &conflict.shown)?.0, &planning)?;
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use datafusion::common::{Column, Result, ScalarValue};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    Distinct, DistinctOn, Expr, ExprFunctionExt, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
-    lit,
+    Distinct, DistinctOn, Expr, ExprFunctionExt, FetchType, Limit, LogicalPlan, LogicalPlanBuilder,
+    MaterializedCtePlan, SkipType, SortExpr, lit,
 };
 
 use super::{Domain, Pushed, columns_of, key_columns, select, sort_by_keys, unsupported};
@@ -31,6 +31,9 @@ impl Domain<'_> {
             LogicalPlan::SubqueryAlias(alias) => {
                 let Pushed { plan, keys } = self.first_rows(&alias.input, skip, fetch)?;
                 select(plan, columns_of(alias.input.schema()), &alias.schema, keys)
+            }
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => {
+                self.cte(cte, &|readers| self.first_rows(readers, skip, fetch))
             }
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
                 let Pushed { plan, keys } = self.push(&sort.input)?;

@@ -1,0 +1,67 @@
+//! The start and the end of a statement with several parts. Its foreign keys act and are checked after the last part,
+//! since a later part may still move or add the rows that they concern.
+
+use datafusion::execution::memory_pool::MemoryConsumer;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_logical::functions::session::clock_us;
+use tokio_util::sync::CancellationToken;
+
+use super::foreign::PendingActions;
+use crate::session::Session;
+
+/// The state that the parts of a statement share. The statements of its triggers and functions have their own.
+pub(crate) struct StatementParts {
+    pub started_us: i64,
+    /// `None` while a checker has them.
+    pub(super) actions: Option<PendingActions>,
+}
+
+/// The state that a call of [`Session::begin_parts`] has created, and that ends with it.
+pub(crate) struct PartsScope {
+    owns_actions: bool,
+    owns_replaced: bool,
+}
+
+impl Session {
+    pub(crate) fn begin_parts(&mut self) -> Result<PartsScope, SqlError> {
+        let replaced = self.open_mut()?.replaced_mut();
+        let owns_replaced = replaced.is_none();
+        replaced.get_or_insert_default();
+        let owns_actions = self.code.parts().is_none();
+        if owns_actions {
+            let memory = MemoryConsumer::new("actions of foreign keys").register(&self.gateway.runtime.memory_pool);
+            let actions = Some(PendingActions { changes: Vec::new(), memory });
+            *self.code.parts_mut() = Some(StatementParts { started_us: clock_us(), actions });
+        }
+        Ok(PartsScope { owns_actions, owns_replaced })
+    }
+
+    pub(crate) async fn end_parts(
+        &mut self,
+        scope: PartsScope,
+        mut outcome: Result<Outcome, SqlError>,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let actions = self.code.parts_mut().take_if(|_| scope.owns_actions).and_then(|parts| parts.actions);
+        if let Some(actions) = actions.filter(|actions| outcome.is_ok() && !actions.changes.is_empty()) {
+            outcome = Box::pin(self.run_actions(actions, cancel)).await.and(outcome);
+        }
+        if scope.owns_replaced {
+            *self.open_mut()?.replaced_mut() = None;
+            if outcome.is_ok() {
+                Box::pin(self.check_deferred(false, cancel)).await?;
+            }
+        }
+        outcome
+    }
+
+    async fn run_actions(&mut self, actions: PendingActions, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let mut checker = self.checker(None, &catalog, snapshot.command, cancel);
+        let followed = checker.follow_all(actions.changes).await;
+        self.give_back(checker);
+        followed
+    }
+}
