@@ -165,6 +165,7 @@ impl Taking<'_> {
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
             timeline: None,
+            has_view_options: cut.view.objects().any(|object| object.view_options().is_some()),
         };
         Ok(Backup { cluster: self.writer.cluster, descriptor })
     }

@@ -1,6 +1,6 @@
 //! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a refusal.
 
-use crate::catalog::{Cell, Dimension, NodeRole, NodeState, Table};
+use crate::catalog::{CatalogObject, Cell, Dimension, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::Progress;
@@ -16,6 +16,7 @@ use crate::schema::Column;
 use crate::start::Start;
 use crate::time::TimeUs;
 use crate::time_mark::TimeMark;
+use crate::transfer::TransferStep;
 use crate::workspace::WorkspaceStep;
 
 /// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
@@ -199,9 +200,18 @@ impl Command {
             Self::CreateObject { object, .. } | Self::AlterObject(object) if object.view_options().is_some() => {
                 ClusterVersion::SECOND
             }
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::Publish(restored)), .. }
+                if restored.iter().any(has_view_options) =>
+            {
+                ClusterVersion::SECOND
+            }
             _ => ClusterVersion::NONE,
         }
     }
+}
+
+fn has_view_options(restored: &CatalogObject) -> bool {
+    matches!(restored, CatalogObject::Object(object) if object.view_options().is_some())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,7 +20,9 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use crate::objects::path_of;
 use crate::store::{Store, failure};
 
-pub const BACKUP_FORMAT_VERSION: u32 = 1;
+/// The newest format. A file has it only if the last release would restore its backup wrongly.
+pub const BACKUP_FORMAT_VERSION: u32 = 2;
+const FIRST_FORMAT_VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"MRDNBKUP";
 /// Descriptors that are read at a time.
 const READS_MAX: usize = 16;
@@ -188,7 +190,8 @@ impl Store {
 
     /// Makes a backup exist.
     pub async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
-        self.write_framed(&path_in(backup.cluster, DESCRIPTORS, backup.number()), &backup.descriptor).await
+        let version = if backup.descriptor.has_view_options { BACKUP_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
+        self.write_versioned(&path_in(backup.cluster, DESCRIPTORS, backup.number()), version, &backup.descriptor).await
     }
 
     /// Makes a backup cease to exist. Its objects are left to the collector.
@@ -213,13 +216,22 @@ impl Store {
         }
     }
 
-    /// The file is read back, since a store may lose what it has acknowledged.
     pub(crate) async fn write_framed<M: Message + Default + PartialEq>(
         &self,
         path: &Path,
         message: &M,
     ) -> Result<(), Refusal> {
-        self.request("write", path, self.objects.put(path, encode(message).into())).await?;
+        self.write_versioned(path, FIRST_FORMAT_VERSION, message).await
+    }
+
+    /// The file is read back, since a store may lose what it has acknowledged.
+    async fn write_versioned<M: Message + Default + PartialEq>(
+        &self,
+        path: &Path,
+        version: u32,
+        message: &M,
+    ) -> Result<(), Refusal> {
+        self.request("write", path, self.objects.put(path, encode(version, message).into())).await?;
         if self.read_framed::<M>(path).await? != *message {
             return Err(self.damage(path, "it is not what was written"));
         }
@@ -229,7 +241,7 @@ impl Store {
     pub(crate) async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Refusal> {
         let bytes = self.request("read", path, async { self.objects.get(path).await?.bytes().await }).await?;
         let (version, payload) = unframe(&bytes).ok_or_else(|| self.damage(path, "its checksum is wrong"))?;
-        if version != BACKUP_FORMAT_VERSION {
+        if !(FIRST_FORMAT_VERSION..=BACKUP_FORMAT_VERSION).contains(&version) {
             let message = format!("{}/{path} has format {version}, which needs a newer release", self.url);
             return Err(failure(FEATURE_NOT_SUPPORTED, message));
         }
@@ -246,8 +258,8 @@ fn path_in(cluster: ClusterId, folder: &str, number: u64) -> Path {
     Path::from(format!("{cluster}/{folder}/{number}"))
 }
 
-fn encode(message: &impl Message) -> Vec<u8> {
-    let mut bytes = [&MAGIC[..], &BACKUP_FORMAT_VERSION.to_le_bytes(), &message.encode_to_vec()].concat();
+fn encode(version: u32, message: &impl Message) -> Vec<u8> {
+    let mut bytes = [&MAGIC[..], &version.to_le_bytes(), &message.encode_to_vec()].concat();
     bytes.extend_from_slice(digest(&SHA256, &bytes).as_ref());
     bytes
 }

@@ -1,8 +1,8 @@
 //! Rows and columns that a view hides show in no error and no plan. `scenarios/view_privileges.sql` has the options.
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{Cluster, Node, Sql, snapshot};
 
-/// Casts and divisions fail on the rows of the tenant `secret`, and on no others.
+/// Casts and divisions fail on the rows of the tenant `secret`, and on no others. Only divisions run on shards.
 const SCHEMA: &[&str] = &[
     "CREATE TABLE m (at timestamptz NOT NULL, tenant text, val text, n int)",
     "SELECT create_hypertable('m', 'at', 'tenant', 2, chunk_time_interval => interval '2 days')",
@@ -30,20 +30,20 @@ const VIEWS: &[&str] = &[
 
 const QUERIES: &[&str] = &[
     "SELECT count(*) FROM w WHERE val::int > 0",
-    "SELECT count(*) FROM w WHERE tenant::int > 0 AND 100 / n > 0 AND at >= '2024-01-02Z'",
+    "SELECT count(*) FROM w WHERE 6 / (6 - length(tenant)) > 0 AND 100 / n > 0 AND at >= '2024-01-02Z'",
     "SELECT count(*) FROM w WHERE peek(val) OR n = 3",
-    "SELECT tenant::int, sum(n), sum(val::int) FROM w GROUP BY 1 ORDER BY 1",
+    "SELECT tenant, sum(n) FROM w WHERE 6 / (6 - length(tenant)) > 0 GROUP BY 1 ORDER BY 1",
     "SELECT 100 / (extract(day FROM date_trunc('day', at))::int - 9), count(*) FROM w GROUP BY 1 ORDER BY 1",
-    "SELECT val FROM w ORDER BY val::int DESC LIMIT 2",
+    "SELECT val FROM w ORDER BY 9000 / n LIMIT 2",
     "SELECT DISTINCT ON (tenant::int) val FROM w ORDER BY tenant::int, at DESC",
-    "SELECT count(*) FROM w JOIN wanted ON val::int = wanted.id",
+    "SELECT count(*) FROM w JOIN wanted ON 100 / n = wanted.id",
     "SELECT count(*) FROM w JOIN wanted ON val = label WHERE label::int > 0",
-    "SELECT count(*) FROM w a JOIN w b ON a.tenant = b.tenant AND a.at = b.at AND a.val::int = b.n",
+    "SELECT count(*) FROM w a JOIN w b ON a.tenant = b.tenant AND a.at = b.at AND 100 / a.n = 100 / b.n",
     "SELECT count(*) FROM w WHERE val::int > (SELECT min(id) FROM wanted)",
     "SELECT id FROM wanted WHERE EXISTS (SELECT FROM w WHERE val::int = id) ORDER BY 1",
     "SELECT id, (SELECT val::int FROM w WHERE tenant::int = id ORDER BY at DESC LIMIT 1) FROM wanted ORDER BY 1",
-    "SELECT max(total) FROM (SELECT sum(val::int) OVER (PARTITION BY tenant ORDER BY at) AS total FROM w) sums",
-    "UPDATE wanted SET label = label FROM w WHERE val::int = id AND 100 / n > 0 RETURNING id > 0",
+    "SELECT max(total) FROM (SELECT sum(100 / n) OVER (PARTITION BY tenant ORDER BY at) AS total FROM w) sums",
+    "UPDATE wanted SET label = label FROM w WHERE n = id AND 100 / n > 0 RETURNING id > 0",
 ];
 
 async fn load(sql: &Sql) {
@@ -99,13 +99,13 @@ async fn times_and_keys_prune_through_a_barrier() {
     define(&sql, "SELECT *, time_bucket('1 day', at) AS day FROM m WHERE n > 0").await;
     sql.run("CREATE VIEW plain AS SELECT *, time_bucket('1 day', at) AS day FROM m WHERE n > 0").await;
     let chunks = async |view: &str, condition: &str| {
-        let plan = sql.rows(&format!("EXPLAIN ANALYZE SELECT sum(val::int) FROM {view} WHERE {condition}")).await;
+        let plan = sql.rows(&format!("EXPLAIN ANALYZE SELECT sum(100 / n) FROM {view} WHERE {condition}")).await;
         let mut scan = plan.iter().skip_while(|line| !line.contains("Remote Scan on m"));
         assert!(scan.clone().any(|line| line.contains("Pushed") && line.contains("aggregate")), "{plan:#?}");
         scan.find(|line| line.contains("Chunks")).unwrap().trim().to_owned()
     };
     for condition in [
-        "at < timestamptz '2024-01-01Z' + interval '1 day' AND val::int > 0",
+        "at < timestamptz '2024-01-01Z' + interval '1 day' AND 100 / n > 0",
         "at::date = '2024-01-02'",
         "time_bucket('1 day', at) = '2024-01-02Z'",
         "day = '2024-01-02Z'",
@@ -138,5 +138,20 @@ async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
             let plan = sql.rows(&format!("EXPLAIN (ANALYZE, VERBOSE, FORMAT {format}) {statement}")).await.join("\n");
             assert_eq!(plan.contains("secret"), role == "meridian", "{role}: {plan}");
         }
+    }
+}
+
+#[tokio::test]
+async fn only_a_backup_with_view_options_has_the_format_that_older_releases_refuse() {
+    let store = tempfile::tempdir().unwrap();
+    let node = Node::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]);
+    node.connect().await.run("CREATE DATABASE other").await;
+    let sql = Sql::connect_to(node.sql_port(), "other").await;
+    for (number, definition) in [(1, "CREATE VIEW v AS SELECT 1"), (2, "ALTER VIEW v SET (security_invoker)")] {
+        sql.run(definition).await;
+        node.connect().await.run("CALL backup_cluster()").await;
+        let files = snapshot(store.path());
+        let (_, descriptor) = files.iter().find(|(path, _)| path.ends_with(format!("backups/{number}"))).unwrap();
+        assert_eq!(descriptor[8..12], [number, 0, 0, 0]);
     }
 }

@@ -74,7 +74,7 @@ async fn a_damaged_or_newer_descriptor_is_reported_and_stops_the_collector() {
         check(1, sound[..at].to_vec(), DATA_CORRUPTED).await;
     }
     let mut newer = sound[..sound.len() - SHA256_OUTPUT_LEN].to_vec();
-    newer[8] += 1;
+    newer[8..12].copy_from_slice(&(crate::BACKUP_FORMAT_VERSION + 1).to_le_bytes());
     newer.extend_from_slice(digest(&SHA256, &newer).as_ref());
     check(1, newer, FEATURE_NOT_SUPPORTED).await;
     check(2, sound, DATA_CORRUPTED).await;
