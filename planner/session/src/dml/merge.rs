@@ -91,7 +91,7 @@ impl Session {
         let catalog = self.statement_catalog(snapshot);
         let snapshot = &mut snapshot.clone();
         let table = catalog.target(&merge.table)?;
-        let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
+        let (mut found, mut affected) = (Vec::new(), HashSet::new());
         let is_volatile = decided.is_some();
         let mut known = self.open_mut()?.replaced().cloned().unwrap_or_default();
         let mut decided = decided.into_iter().flatten();
@@ -104,7 +104,11 @@ impl Session {
                 return Err(twice());
             }
             affected.extend(hashes);
-            let changed = self.before_change(&table, changed, snapshot).await?;
+            found.push(changed);
+        }
+        let (mut deleted, mut updated, affected) = (Vec::new(), Vec::new(), Arc::new(affected));
+        for (change, changed) in merge.matched.iter().zip(found) {
+            let changed = self.before_clause(&table, changed, &affected, snapshot).await?;
             if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);

@@ -249,6 +249,21 @@ impl Session {
         }
     }
 
+    /// Like [`Self::before_change`], for one WHEN clause of a MERGE. `affected` has the hashes of all clauses' rows.
+    /// A trigger that replaced one of them would leave two new rows for one.
+    pub(crate) async fn before_clause(
+        &mut self,
+        table: &Arc<Table>,
+        changed: Changed,
+        affected: &Arc<HashSet<u128>>,
+        snapshot: &mut StatementSnapshot,
+    ) -> Result<Changed, SqlError> {
+        self.code.level.pending.push((table.id, Some(Arc::clone(affected))));
+        let changed = self.before_change(table, changed, snapshot).await;
+        self.code.level.pending.pop();
+        changed
+    }
+
     /// Fires the BEFORE ROW triggers of an UPDATE or DELETE.
     pub(crate) async fn before_change(
         &mut self,

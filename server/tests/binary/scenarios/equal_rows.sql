@@ -167,6 +167,20 @@ INSERT INTO m SELECT * FROM seed;
 INSERT INTO m SELECT 1, cleared();
 SELECT * FROM m ORDER BY n, v;
 
+-- A function's statement changes a row that has returned to the values of a replaced one.
+CREATE TABLE lamp AS SELECT false AS is_on;
+CREATE FUNCTION switched() RETURNS bigint LANGUAGE sql AS 'WITH u AS (UPDATE lamp SET is_on = NOT is_on RETURNING 1) SELECT count(*) FROM u';
+WITH gone AS (DELETE FROM m RETURNING n) SELECT sum(switched()) FROM generate_series(1, 5);
+SELECT * FROM lamp;
+
+-- The trigger of one WHEN clause cannot replace a row of another. Whether PostgreSQL objects depends on its plan.
+INSERT INTO m SELECT * FROM seed;
+CREATE OR REPLACE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE m SET v = 5 WHERE n = 1; RETURN OLD; END $$;
+CREATE TRIGGER act BEFORE DELETE ON m FOR EACH ROW EXECUTE FUNCTION act();
+--! MERGE INTO m USING (VALUES (1), (7)) s (k) ON n = k WHEN MATCHED AND k = 7 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 0;
+--> error 27000
+SELECT * FROM m ORDER BY n, v;
+
 -- Values that compare as equal but can be told apart are different rows.
 CREATE TABLE spelled (x numeric, f float8, i interval);
 INSERT INTO spelled VALUES (1.0, 0, '1 day'), (1.00, 0, '1 day'), (1.0, '-0', '1 day'), (1.0, 0, '24 hours');

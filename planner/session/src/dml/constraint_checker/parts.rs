@@ -8,6 +8,7 @@ use meridian_planner_logical::functions::session::clock_us;
 use tokio_util::sync::CancellationToken;
 
 use super::foreign::PendingActions;
+use super::replaced::Replaced;
 use crate::session::Session;
 
 /// The state that the parts of a statement share. The statements of its triggers and functions have their own.
@@ -21,20 +22,24 @@ pub(crate) struct StatementParts {
 pub(crate) struct PartsScope {
     owns_actions: bool,
     owns_replaced: bool,
+    /// The replaced rows of the statement whose trigger or function runs this one.
+    enclosing: Option<Replaced>,
 }
 
 impl Session {
     pub(crate) fn begin_parts(&mut self) -> Result<PartsScope, SqlError> {
+        let owns_actions = self.code.parts().is_none();
         let replaced = self.open_mut()?.replaced_mut();
         let owns_replaced = replaced.is_none();
+        // A nested statement has its own snapshot, in which a row with the values of a replaced one is another row.
+        let enclosing = replaced.take_if(|_| owns_actions);
         replaced.get_or_insert_default();
-        let owns_actions = self.code.parts().is_none();
         if owns_actions {
             let memory = MemoryConsumer::new("actions of foreign keys").register(&self.gateway.runtime.memory_pool);
             let actions = Some(PendingActions { changes: Vec::new(), memory });
             *self.code.parts_mut() = Some(StatementParts { started_us: clock_us(), actions });
         }
-        Ok(PartsScope { owns_actions, owns_replaced })
+        Ok(PartsScope { owns_actions, owns_replaced, enclosing })
     }
 
     pub(crate) async fn end_parts(
@@ -46,6 +51,11 @@ impl Session {
         let actions = self.code.parts_mut().take_if(|_| scope.owns_actions).and_then(|parts| parts.actions);
         if let Some(actions) = actions.filter(|actions| outcome.is_ok() && !actions.changes.is_empty()) {
             outcome = Box::pin(self.run_actions(actions, cancel)).await.and(outcome);
+        }
+        if let Some(mut enclosing) = scope.enclosing {
+            let replaced = self.open_mut()?.replaced_mut();
+            enclosing.absorb(replaced.take().filter(|_| outcome.is_ok()).unwrap_or_default());
+            *replaced = Some(enclosing);
         }
         if scope.owns_replaced {
             *self.open_mut()?.replaced_mut() = None;

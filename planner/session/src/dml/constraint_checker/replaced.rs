@@ -37,6 +37,18 @@ impl Replaced {
         Ok(())
     }
 
+    /// Adds the rows that a nested statement has replaced.
+    pub(super) fn absorb(&mut self, nested: Self) {
+        self.spared.extend(nested.spared);
+        for (table, rows) in nested.rows {
+            let replaced = self.rows.entry(table).or_default();
+            for (hash, added) in rows {
+                let copies = replaced.entry(hash).or_default();
+                *copies = ReplacedCopies { count: copies.count + added.count, ..added };
+            }
+        }
+    }
+
     pub(super) fn note_spared(&mut self, table: &Table) {
         self.spared.insert(table.id);
     }
