@@ -98,7 +98,7 @@ fn type_name(data_type: &DataType) -> String {
         DataType::Interval { .. } => "interval",
         DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => return type_name(element),
         DataType::Custom(name, _)
-            if let [_, .., last] = &name.0[..]
+            if let [.., last] = &name.0[..]
                 && let Some(last) = last.as_ident() =>
         {
             return identifier(last);

@@ -199,6 +199,7 @@ async fn choices_do_not_double_with_each_column() {
         "CASE WHEN @column IS NULL THEN @inner ELSE 1 / (last - 7) END",
         "CASE @column WHEN 1 THEN 1 ELSE @inner END",
         "CASE WHEN @inner > 0 THEN last ELSE @column END",
+        "CASE WHEN last = 7 OR 1 / (last - 7) > @column THEN abs(@inner) END",
     ] {
         let around = |inner: String, n| level.replace("@column", &format!("c{n}")).replace("@inner", &inner);
         let value = (0..COLUMNS).rev().fold("last".to_owned(), around);

@@ -2,12 +2,13 @@
 //! such an expression is compiled into a function of its own.
 
 use arrow::datatypes::DataType;
-use datafusion::common::Column;
+use datafusion::common::{Column, DFSchema};
 
 use super::{Lowering, Result, Value};
 use crate::expansion::terms_of;
-use crate::functions::closure::{Over, capture_inputs};
-use crate::rules::nested_cases::compile_closure;
+use crate::functions::closure::{Over, capture_inputs, input_schema};
+use crate::rules::guards::guard;
+use crate::rules::nested_cases::{compile_closure, is_costly_to_type};
 
 /// Most terms of an expression that is written twice. Nested forms would otherwise double a plan with each level.
 const COPIED_TERMS_MAX: usize = 128;
@@ -20,6 +21,15 @@ impl Lowering<'_> {
         }
         let data_type = value.data_type.clone();
         self.closure(Over::Value, value, data_type, body)
+    }
+
+    /// Compiles a deep nest of CASEs, so that the levels around it see only a call.
+    pub(super) fn bound_nesting(&mut self, value: Value) -> Result<Value> {
+        if !is_costly_to_type(&value.expr) {
+            return Ok(value);
+        }
+        // A closure needs one input to know the number of rows.
+        self.closure(Over::Value, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// The array of an expression's values for the elements of `array`.
@@ -44,6 +54,7 @@ impl Lowering<'_> {
         let mut inputs = vec![(variable.expr, variable.data_type)];
         let type_of = |column: &Column| Ok(self.columns.get(column).cloned().unwrap_or(DataType::Null));
         let body = capture_inputs(result.expr, &mut inputs, &type_of)?;
+        let body = guard(body, &DFSchema::try_from(input_schema(&inputs))?)?.data;
         let function = compile_closure(over, body, result.data_type, &inputs, self.statement.base)?;
         let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| Value::new(expr, data_type));
         self.invoke(&function, [argument].into_iter().chain(captured).collect())

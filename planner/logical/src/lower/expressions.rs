@@ -75,8 +75,10 @@ impl Lowering<'_> {
             Node::IsDistinct(sides) => self.is_distinct(sides, Operator::IsDistinctFrom),
             Node::In(all) => self.values(all).and_then(|values| self.is_among(values, &all[0].of, false)),
             Node::Quantified { call, is_all } => self.quantified(call, *is_all),
-            Node::Case(case) => self.case(case),
-            Node::Choice(choice, arguments) => self.choice(*choice, arguments, &expr.of),
+            Node::Case(case) => self.case(case).and_then(|value| self.bound_nesting(value)),
+            Node::Choice(choice, arguments) => {
+                self.choice(*choice, arguments, &expr.of).and_then(|value| self.bound_nesting(value))
+            }
             Node::Array(elements) => self.array(elements, expr.into()),
             Node::Row { fields, marker } => {
                 let is_there = marker.as_ref().map(|marker| self.value(marker)).transpose()?;

@@ -8,7 +8,7 @@ use datafusion::common::{Column, DFSchema, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, ScalarUDF};
+use datafusion::logical_expr::{Case, Expr, ExprSchemable, LogicalPlan, ScalarUDF};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_binder::deeper;
@@ -19,6 +19,10 @@ use crate::functions::closure::{Closure, ClosureInput, Over, capture_inputs, inp
 /// Most CASEs that are built for one CASE, along one path into it. Nine levels with a column each reach this number,
 /// and take about a millisecond.
 const COPIES_MAX: usize = 256;
+
+/// Most levels of CASEs within the conditions or calls of other CASEs. DataFusion visits each such level twice to find
+/// the type and the nullability of the one around it.
+const TYPED_LEVELS_MAX: u32 = 7;
 
 /// The cost of the outermost CASE on the costliest path into an expression.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +71,25 @@ pub(crate) fn compile_closure(
     let body = split_cases(blocking(body)?, &schema, state)?;
     let compiled = state.create_physical_expr(body.clone(), &schema)?;
     Ok(Closure::new(over, body, compiled, input_schema(inputs), body_type).into())
+}
+
+/// Whether an expression must be compiled before DataFusion's logical plan sees it.
+pub(crate) fn is_costly_to_type(expr: &Expr) -> bool {
+    fn levels_of(expr: &Expr) -> u32 {
+        let mut levels = 0;
+        // The closure never fails.
+        let _ = expr.apply_children(|child| {
+            let doubles = matches!(expr, Expr::Case(case) if !is_case_in_result(case, child));
+            levels = levels.max(deeper(|| levels_of(child)) + u32::from(doubles));
+            Ok(TreeNodeRecursion::Continue)
+        });
+        levels
+    }
+    levels_of(expr) > TYPED_LEVELS_MAX
+}
+
+fn is_case_in_result(case: &Case, child: &Expr) -> bool {
+    matches!(child, Expr::Case(_)) && !case.when_then_expr.iter().any(|(when, _)| std::ptr::eq(when.as_ref(), child))
 }
 
 /// Whether CASEs nest deep enough to exceed the limit.
