@@ -33,7 +33,7 @@ CHANNEL_OPTIONS = [
 class Error(Exception):
     """An error with PostgreSQL's fields. After SQLSTATE 08007 the call may have been applied all the same."""
 
-    def __init__(self, sqlstate, message, detail=None, hint=None):
+    def __init__(self, sqlstate: str, message: str, detail: str | None = None, hint: str | None = None):
         super().__init__(sqlstate, message)
         self.sqlstate, self.message, self.detail, self.hint = sqlstate, message, detail, hint
 

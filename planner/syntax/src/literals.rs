@@ -51,7 +51,10 @@ pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<Strin
 
 /// Whether the literal between these tokens is cast to `regclass`, or is the first argument of a sequence function.
 fn is_regclass(before: &[TokenWithSpan], after: &[TokenWithSpan]) -> bool {
-    let is_word = |token: &TokenWithSpan, words: &[&str]| matches!(&token.token, Token::Word(word) if words.contains(&word.value.to_lowercase().as_str()));
+    let is_word = |token: &TokenWithSpan, words: &[&str]| match &token.token {
+        Token::Word(word) => words.contains(&word.value.to_lowercase().as_str()),
+        _ => false,
+    };
     let is_significant = |token: &&TokenWithSpan| {
         !matches!(token.token, Token::LParen | Token::RParen | Token::DoubleColon | Token::Period)
             && !is_word(token, &["cast", "as", "text", "pg_catalog"])

@@ -81,7 +81,8 @@ async fn a_sender_with_only_insert_gets_a_copy_and_no_further_privilege() {
     let sql = Sql::connect_to(node.sql_port(), "plant").await;
     sql.run(
         "CREATE USER app; CREATE USER stranger; CREATE ROLE reader;
-         CREATE TABLE m (gone int, id int GENERATED ALWAYS AS IDENTITY, time timestamptz PRIMARY KEY, v int CHECK (v > 0))",
+         CREATE TABLE m (gone int, id int GENERATED ALWAYS AS IDENTITY, time timestamptz PRIMARY KEY,
+                         v int CHECK (v > 0))",
     )
     .await;
     sql.run("ALTER TABLE m DROP gone; GRANT INSERT ON m TO app; GRANT SELECT ON m TO reader").await;

@@ -102,7 +102,8 @@ async fn every_expression_of_a_restored_table_uses_the_restored_sequence() {
     let sql = node.connect().await;
     sql.run(
         "CREATE SEQUENCE no; CREATE SEQUENCE shared START 700; CREATE SEQUENCE unused;
-         CREATE TABLE bills (id text DEFAULT 'no' || nextval('no'), next int DEFAULT nextval('public.no'::regclass) + 10,
+         CREATE TABLE bills (id text DEFAULT 'no' || nextval('no'),
+                             next int DEFAULT nextval('public.no'::regclass) + 10,
                              other int DEFAULT nextval('shared'));
          ALTER SEQUENCE no OWNED BY bills.id; ALTER SEQUENCE unused OWNED BY bills.other",
     )
