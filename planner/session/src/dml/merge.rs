@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::{concat_batches, filter_record_batch};
+use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -93,7 +93,6 @@ impl Session {
         let table = catalog.target(&merge.table)?;
         let (mut found, mut affected) = (Vec::new(), HashSet::new());
         let is_volatile = decided.is_some();
-        let mut known = self.open_mut()?.replaced().cloned().unwrap_or_default();
         let mut decided = decided.into_iter().flatten();
         for change in &merge.matched {
             let mut search = self.search(change, decided.next(), &catalog, parameters, cancel).await?;
@@ -113,17 +112,9 @@ impl Session {
         }
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
-            let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
-            let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
+            let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
-            // The deletions may have cascaded to rows that are to be updated.
-            if let Some(replaced) = self.open_mut()?.replaced().filter(|_| come.num_rows() > 0) {
-                let kept = replaced.beyond(&table, &known).untouched(&table, &gone)?;
-                (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
-            }
-            if come.num_rows() == 0 {
-                known.note(&table, &gone, false)?;
-            }
             let spares_twins = is_volatile && may_have_twins(&table)
                 || parts.iter().any(|part| part.splits_twins)
                 || self.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(&table));

@@ -28,7 +28,7 @@ struct ReplacedCopies {
 }
 
 impl Replaced {
-    pub fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
+    pub(super) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
         let replaced = self.rows.entry(table.id).or_default();
         for hash in hashes_of_rows(table, rows)? {
             let copies = replaced.entry(hash).or_default();
@@ -57,20 +57,11 @@ impl Replaced {
         self.spared.contains(&table.id)
     }
 
-    /// The replaced rows of a table beyond those in `known`.
-    pub fn beyond(&self, table: &Table, known: &Self) -> Self {
-        let mut rows = self.rows.get(&table.id).cloned().unwrap_or_default();
-        for (hash, known) in known.rows.get(&table.id).into_iter().flatten() {
-            rows.entry(*hash).and_modify(|copies| copies.count = copies.count.saturating_sub(known.count));
-        }
-        Self { rows: HashMap::from([(table.id, rows)]), ..Self::default() }
-    }
-
     /// Which rows are not replaced yet. Of two changes of a row only one takes place, as in PostgreSQL. The action of a
     /// foreign key would come on top of the change there, so such a row fails the statement.
     ///
     /// Each replaced copy answers for one row, and is used up by it.
-    pub fn untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
+    fn untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
         let replaced = self.rows.entry(table.id).or_default();
         let is_untouched = |hash: u128| match replaced.get_mut(&hash).filter(|copies| copies.count > 0) {
             Some(copies) if copies.is_repointed => Err(SqlError::new(
