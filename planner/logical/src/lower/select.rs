@@ -16,6 +16,7 @@ use super::limits::sorted;
 use super::sets::has_set;
 use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
+use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::keep_sort;
 
 impl Lowering<'_> {
@@ -66,6 +67,9 @@ impl Lowering<'_> {
         };
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
+        if postponed(query) && query.sets.is_empty() {
+            plan = self.sort_after_subqueries(plan, &mut values, &order)?;
+        }
         let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
         if keeps_keys {
             let key = |sort: &SortExpr| Value::new(sort.expr.clone(), arrow::datatypes::DataType::Null);
@@ -74,6 +78,25 @@ impl Lowering<'_> {
         let mut rows = self.project(plan, items)?;
         let kept = rows.columns.split_off(query.names.len());
         Ok((rows, kept.into_iter().zip(order).map(|(key, sort)| sort.with_expr(key.expr)).collect()))
+    }
+
+    /// Computes the values that have subqueries, and sorts again: a subquery becomes a join, which keeps no order.
+    fn sort_after_subqueries(
+        &mut self,
+        plan: LogicalPlan,
+        values: &mut [Value],
+        order: &[SortExpr],
+    ) -> Result<LogicalPlan> {
+        let joined: Vec<Value> = values.iter().filter(|value| has_subquery(&value.expr)).cloned().collect();
+        if joined.is_empty() {
+            return Ok(plan);
+        }
+        let plan = if joined.iter().any(|value| value.expr.is_volatile()) { keep_sort(plan)? } else { plan };
+        let Rows { plan, columns } = self.extend(plan, "column", joined)?;
+        for (value, column) in values.iter_mut().filter(|value| has_subquery(&value.expr)).zip(columns) {
+            *value = column;
+        }
+        Ok(sorted(plan, order.to_vec()))
     }
 
     fn target(&mut self, query: &Query, position: usize, keys: &[Value]) -> Result<Value> {

@@ -26,6 +26,9 @@ WITH c AS (SELECT dev, avg(id) a FROM m GROUP BY dev ORDER BY a DESC)
 WITH c AS (SELECT id FROM m ORDER BY time DESC LIMIT 5) SELECT (SELECT array_agg(id) FROM c), (SELECT id FROM c OFFSET 4);
 WITH c AS (SELECT DISTINCT ON (dev) id FROM m ORDER BY dev, time) SELECT (SELECT array_agg(id) FROM c), (TABLE c LIMIT 1);
 SELECT array_agg(dev) FROM (WITH c AS (SELECT dev, avg(id) a FROM m GROUP BY dev) SELECT dev FROM c JOIN c d USING (dev) ORDER BY c.a) x;
+WITH c AS (SELECT dev, avg(id)::int a FROM m GROUP BY dev) SELECT dev, (SELECT max(a) FROM c), nextval('n') FROM c ORDER BY a DESC;
+WITH c AS (SELECT dev, avg(id)::int a FROM m GROUP BY dev)
+    SELECT dev, (SELECT max(a) FROM c d WHERE d.a < c.a), nextval('n') FROM c ORDER BY a DESC LIMIT 12;
 
 -- A correlated CTE is computed once for an outer row.
 SELECT o, (WITH c AS (SELECT id FROM m WHERE dev = o AND random() < 0.5 LIMIT 5) SELECT count(*) FROM c JOIN c d USING (id))
