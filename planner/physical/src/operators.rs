@@ -45,7 +45,9 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
         "BucketAggregate" => PLAIN.titled("Bucket Aggregate").pushed("buckets"),
         "BucketScan" => PLAIN.titled("Bucket Scan"),
         "ChunkScan" => PLAIN.titled("Chunk Scan"),
-        "CoalesceBatchesExec" | "CoalescePartitionsExec" | "CooperativeExec" | "YieldingExec" => EXCHANGE,
+        "CoalesceBatchesExec" | "CoalescePartitionsExec" | "CooperativeExec" | "CteInputExec" | "YieldingExec" => {
+            EXCHANGE
+        }
         "CrossJoinExec" | "NestedLoopJoinExec" => BUFFERING.titled("Nested Loop"),
         "DataSourceExec" => PLAIN.titled("Values Scan").silent(),
         "EachSlot" => PLAIN.titled("Each Slot").pushed("whole slots"),

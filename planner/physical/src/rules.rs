@@ -6,6 +6,7 @@ use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 
 mod choose_leaf;
+pub mod cte_inputs;
 mod cte_schemas;
 pub mod first_rows;
 mod merge_sorted;
@@ -22,7 +23,7 @@ mod window_order;
 pub fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
     let plan = cte_schemas::relabel(series_joins::place_as_of_joins(plan)?)?;
     let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
-    after_push_down(push_down::push_down(plan)?)
+    cte_inputs::prepare_bodies(after_push_down(push_down::push_down(plan)?)?)
 }
 
 /// Applies the rules that depend on the operators within fragments.

@@ -100,6 +100,19 @@ async fn partitions_are_whole_wherever_batches_end() {
 }
 
 #[tokio::test]
+async fn shared_ctes_spill_beyond_the_budget() {
+    let small = Small::start().await;
+    // 200,000 rows of 250 bytes are 50 MB.
+    let with = "WITH c AS (SELECT (random() * 1000)::int r, lpad(g::text, 250) x FROM generate_series(1, 200000) g)";
+    let sum = "SELECT sum(r + octet_length(x)) FROM c";
+    small.check_once(&format!("{with} SELECT ({sum}) = ({sum} WHERE r >= 0)"), "t").await;
+    small.check_once(&format!("{with} SELECT count(*) FROM ({sum} UNION {sum}) s"), "1").await;
+    small
+        .check_once(&format!("{with}, a AS (INSERT INTO small {sum} RETURNING v) SELECT v = ({sum}) FROM a"), "t")
+        .await;
+}
+
+#[tokio::test]
 async fn locked_rows_and_results_of_steps_are_counted() {
     let small = Small::start().await;
     small.sql.run("CREATE TABLE big (id int, x text)").await;

@@ -39,6 +39,7 @@ use super::{has_joins, over};
 use crate::estimate::Estimator;
 use crate::heavy::stoppable;
 use crate::remote_scan::RemoteScanExec;
+use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
@@ -112,7 +113,7 @@ impl Stager {
             }
             let is_cte = plan.is::<MaterializedCteExec>();
             if is_cte && !inputs[0].is::<SideExec>() {
-                inputs[0] = SideExec::later(self.finished(Arc::clone(&inputs[0])).await?);
+                inputs[0] = SideExec::later(for_buffer(self.finished(Arc::clone(&inputs[0])).await?));
                 // The scans of a CTE run the body that it was last built with.
                 over(&plan, inputs.clone())?;
             }

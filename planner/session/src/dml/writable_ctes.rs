@@ -11,6 +11,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::SpooledRows;
 use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::explain::ExplainOptions;
 use meridian_planner_syntax::statements::shared_ctes::StatementCtes;
@@ -114,7 +115,7 @@ impl Session {
             let bound = planning.bind(query)?;
             (planning.for_spool(&bound)?, bound.columns())
         };
-        let plan = self.physical(&plan, cancel).await?;
+        let plan = for_buffer(self.physical(&plan, cancel).await?);
         let schema = plan.schema();
         let rows = self.start_plan(plan, changed, cancel).await?;
         let tasks = self.gateway.tasks_for(Texts::None);
