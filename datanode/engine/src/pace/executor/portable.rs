@@ -18,6 +18,10 @@ use super::timers::TimerQueue;
 const MAIN_SHARES: usize = 1000;
 /// Shortest wait for which the thread parks. The kernel may add 50 us to a wait, a fifth of a slice of long work.
 const PARK_MIN: Duration = Duration::from_micros(10);
+/// Least time that a queue is charged for a turn. A coarse clock may not have advanced, and the queue must give way.
+const CHARGE_MIN: Duration = Duration::from_micros(1);
+/// Most time that a queue is charged for a turn. In a longer turn the thread was descheduled, as under a CPU quota.
+const CHARGE_MAX: Duration = Duration::from_millis(5);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<PortableLoop>>> = const { RefCell::new(None) };
@@ -155,8 +159,7 @@ impl Scheduler {
 
     fn charge(&mut self, queue: usize, used: Duration) {
         let queue = &mut self.queues[queue];
-        // A coarse clock may not have advanced, and the queue must still give way.
-        queue.virtual_time += used.as_nanos().max(1000) * 1000 / queue.shares as u128;
+        queue.virtual_time += used.clamp(CHARGE_MIN, CHARGE_MAX).as_nanos() * 1000 / queue.shares as u128;
     }
 }
 
@@ -226,6 +229,15 @@ mod tests {
         assert_eq!(divide(&mut scheduler, 1200), [1000, 200]);
         add_busy_queue(&mut scheduler, 100);
         assert_eq!(divide(&mut scheduler, 130), [100, 20, 10]);
+    }
+
+    #[test]
+    fn a_queue_does_not_pay_for_a_descheduled_thread() {
+        let mut scheduler = Scheduler::default();
+        add_busy_queue(&mut scheduler, 1000);
+        add_busy_queue(&mut scheduler, 1000);
+        scheduler.charge(0, Duration::from_secs(1));
+        assert_eq!(divide(&mut scheduler, 40), [10, 30]);
     }
 
     #[test]

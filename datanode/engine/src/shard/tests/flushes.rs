@@ -81,10 +81,12 @@ fn a_large_stage_spills_into_runs_and_is_decided_later() {
                     let first = i64::from(piece) * 500;
                     let staged = stage(1, piece, CHUNK, first..first + 500);
                     shard.write(Write { command: CommandId(piece / 20), ..staged }).await.unwrap();
+                    // This disk never makes a write wait, so all pieces could otherwise arrive before the first flush.
+                    while shard.0.inner.memory.staged_bytes.get() > 100 << 10 || is_flushing(&shard) {
+                        tick().await;
+                    }
                 }
-                while shard.status().segments < 2 || shard.status().memtable_bytes > 100 << 10 {
-                    tick().await;
-                }
+                assert!(shard.status().segments >= 2, "{:?}", shard.status());
                 let own = Scan { own: Some((id(1), CommandId(1))), ..scan_at(50) };
                 assert_eq!(scanned(&shard, own).await.unwrap().0, up_to(10_000), "the first command's rows");
                 assert_eq!(values_at(&shard, 50).await, NOTHING);
