@@ -80,22 +80,28 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the chunks that still have rows of open transactions.
+    /// Returns the chunks to try again: those with rows of open transactions, and those whose seal a move has ended.
     async fn seal_and_drop(&self, chunks: Vec<ChunkId>, deadline: Instant) -> Result<Vec<ChunkId>, Refusal> {
         let states = join_all(chunks.iter().map(|id| self.seal_chunk(self.catalog.current(), *id, deadline))).await;
-        let (mut sealed, mut undecided) = (Vec::new(), Vec::new());
+        let (mut sealed, mut pending) = (Vec::new(), Vec::new());
         for (chunk, state) in chunks.into_iter().zip(states) {
             match state {
+                Ok((SealState::Rows, _)) => continue,
                 Ok((SealState::Sealed, epoch)) => sealed.push((chunk, epoch)),
-                Ok((SealState::Undecided, _)) => undecided.push(chunk),
                 Ok(_) => {}
                 Err(error) => debug!(%chunk, %error, "a chunk that may be empty was not sealed"),
             }
+            pending.push(chunk);
         }
-        if !sealed.is_empty() {
-            self.meta.propose(Command::DropSealedChunks(sealed), Instant::now() + DROP_TIMEOUT).await?;
+        let deadline = Instant::now() + DROP_TIMEOUT;
+        if sealed.is_empty() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        } else {
+            self.meta.propose(Command::DropSealedChunks(sealed), deadline).await?;
         }
-        Ok(undecided)
+        let view = self.confirmed_view(deadline).await?;
+        pending.retain(|chunk| view.chunk(*chunk).is_some());
+        Ok(pending)
     }
 
     /// Seals one chunk. Each attempt uses a newer route, until the primary answers.
