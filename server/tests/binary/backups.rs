@@ -68,12 +68,12 @@ const STATE: &[&str] = &[
     "SELECT * FROM readings ORDER BY time",
     "SELECT * FROM fleet.devices ORDER BY mood, id",
     "SELECT * FROM named ORDER BY 1",
-    "SELECT reloptions FROM pg_class WHERE relname = 'named'",
     "SELECT * FROM daily ORDER BY 1, 2",
     "SELECT rolname, rolpassword FROM pg_authid ORDER BY 1",
     "SELECT obj_description('fleet.devices'::regclass), has_table_privilege('reader', 'readings', 'SELECT')",
     "SELECT range_start, is_compressed FROM timescaledb_information.chunks WHERE hypertable_name = 'readings' ORDER BY 1, 2",
     "SELECT job_id, proc_name FROM timescaledb_information.jobs WHERE job_id >= 1000",
+    "SELECT reloptions FROM pg_class WHERE relname = 'named'",
 ];
 
 async fn fill(sql: &Sql) {
