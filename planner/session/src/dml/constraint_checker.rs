@@ -37,7 +37,7 @@ pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Hashes, Watch};
 pub(crate) use self::parts::StatementParts;
 pub(crate) use self::points::Merging;
-pub(crate) use self::replaced::Replaced;
+pub(crate) use self::replaced::{Replaced, ReplacedFilter};
 pub(crate) use self::tombstones::{may_have_twins, splits_twins};
 use self::unique::RowKeys;
 pub(crate) use self::upsert::{Upsert, learn_types};
@@ -71,7 +71,9 @@ pub(crate) struct ConstraintChecker {
     /// Deferred foreign keys of the open transaction; `None` without one.
     pub deferral: Option<Deferral>,
     /// `None` unless the statement has several parts.
-    replaced: Option<Replaced>,
+    pub replaced: Option<Replaced>,
+    /// Whether the checks of foreign keys wait for the statement's last part.
+    waits_for_parts: bool,
     /// `None` if foreign keys act at once.
     actions: Option<PendingActions>,
     pub code: CheckerCode,
@@ -98,7 +100,9 @@ impl Session {
             None => own,
         };
         let wait = self.lock_wait();
+        let is_within_parts = self.transaction.as_ref().is_some_and(|open| open.replaced().is_some());
         ConstraintChecker {
+            waits_for_parts: self.code.parts().is_some() || is_within_parts && !self.code.has_handler(),
             writes: writes.unwrap_or_else(|| self.gateway.begin(self.pid)),
             gateway: Arc::clone(&self.gateway),
             catalog: catalog.unchecked(),

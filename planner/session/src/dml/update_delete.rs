@@ -44,7 +44,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
-use super::constraint_checker::{Replaced, has_references, may_have_twins};
+use super::constraint_checker::{ReplacedFilter, has_references, may_have_twins};
 use super::kept::Kept;
 use super::returning::Written;
 use super::rows::{RowMaker, check_updatable, columns_at};
@@ -108,7 +108,7 @@ pub(crate) struct Search {
     seen: Option<HashSet<u128>>,
     is_numbered: bool,
     /// Rows that earlier steps of the statement have replaced.
-    replaced: Option<Replaced>,
+    replaced: Option<ReplacedFilter>,
     /// Whether the join has found a row twice.
     pub has_repeated: bool,
     is_done: bool,
@@ -226,7 +226,7 @@ impl Session {
     /// Begins a count of the picked rows, if their tombstones may reach further copies (R19). The snapshot then gets
     /// the rows that earlier parts of the statement have written, since the twins that they spared are among these.
     fn twins_to_count(&self, search: &Search, snapshot: &mut StatementSnapshot) -> Option<Twins> {
-        let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared(&search.table));
+        let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared);
         // The run for one node can be rolled back alone, so its tombstones need its own command.
         let counts = search.plan.spares_twins || follows_spared || self.code.is_by_node();
         (counts && may_have_twins(&search.table)).then(|| {
@@ -353,7 +353,8 @@ impl Session {
                 .transaction
                 .as_ref()
                 .filter(|open| open.pinned().is_some())
-                .and_then(|open| open.replaced().cloned()),
+                .and_then(|open| open.replaced())
+                .map(|replaced| replaced.filter_for(&asked.table)),
             has_repeated: false,
             is_done: false,
             memory,

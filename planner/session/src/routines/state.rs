@@ -54,6 +54,8 @@ pub(super) struct Level {
     pub trigger_depth: i32,
     /// Whether COMMIT and ROLLBACK are allowed.
     pub may_commit: bool,
+    /// Whether a block with EXCEPTION encloses the code.
+    pub has_handler: bool,
     /// OID of the innermost routine with settings of its own; 0 if there is none.
     pub scope: u32,
     pub is_in_definer: bool,
@@ -186,6 +188,11 @@ impl Code {
     /// Whether the running statement is one of a routine or a DO block.
     pub(crate) fn is_nested(&self) -> bool {
         self.level.depth > 0
+    }
+
+    /// Whether a routine may catch the running statement's error, which therefore cannot wait for an outer statement.
+    pub(crate) fn has_handler(&self) -> bool {
+        self.level.has_handler
     }
 
     pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {

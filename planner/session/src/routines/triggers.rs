@@ -492,6 +492,7 @@ impl ConstraintChecker {
             *open.writes_mut() = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));
             open.continue_after(self.command);
             *open.deferral_mut() = self.deferral.take().unwrap_or_default();
+            *open.replaced_mut() = self.replaced.take();
             let passed = match session.begin_event(table, event_of(&gone, &come)).await {
                 Ok(()) => session.fire_before(table, gone, come).await,
                 Err(error) => Err(error),
@@ -501,6 +502,7 @@ impl ConstraintChecker {
                 .writes_mut()
                 .take()
                 .ok_or_else(|| SqlError::new(INTERNAL_ERROR, "a trigger has ended the transaction"))?;
+            self.replaced = open.replaced_mut().take();
             (self.command, self.deferral) = (open.next_command(), Some(std::mem::take(open.deferral_mut())));
             passed
         })

@@ -10,7 +10,7 @@ use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TR
 use meridian_proto::{CommandId, Refusal};
 
 use super::open::{Health, OpenTransaction, end_pending};
-use crate::dml::constraint_checker::Modes;
+use crate::dml::constraint_checker::{Modes, Replaced};
 use crate::session::Session;
 
 pub(crate) struct Savepoint {
@@ -26,6 +26,8 @@ pub(crate) struct Mark {
     ddl_count: usize,
     overlay: Overlay,
     constraints: Modes,
+    /// Batches that the running statement had replaced, if it has several parts.
+    replaced_count: usize,
     /// Whether the transaction had already sent rows to data nodes, or locked any.
     had_writes: bool,
     /// Number of the next statement.
@@ -85,6 +87,7 @@ impl Session {
         end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
         open.overlay = mark.overlay;
         open.deferral.modes = mark.constraints;
+        open.replaced_mut().iter_mut().for_each(|replaced| replaced.roll_back_to(mark.replaced_count));
         if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.claimed.is_empty()) {
             writes.abort().await;
         }
@@ -116,6 +119,7 @@ impl OpenTransaction {
             ddl_count: self.ddl.len(),
             overlay: self.overlay.clone(),
             constraints: self.deferral.modes.clone(),
+            replaced_count: self.replaced().map_or(0, Replaced::batch_count),
             had_writes: self.writes.is_some(),
             command: self.command,
             table_locks: next_number(),

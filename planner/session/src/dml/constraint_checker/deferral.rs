@@ -47,6 +47,10 @@ impl Deferral {
         self.dangling.is_empty()
     }
 
+    pub(super) fn check_count(&self) -> usize {
+        self.dangling.len()
+    }
+
     /// Notes keys for a later check. Returns false if they must fail now. `has_parts`: a later part of the statement
     /// may still add them.
     pub(super) fn defer(&mut self, keys: Dangling, has_parts: bool) -> bool {
@@ -90,9 +94,24 @@ impl Session {
 
     /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now.
     pub(crate) async fn check_deferred(&mut self, commits: bool, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.run_checks(0, commits, cancel).await?;
+        if let Some(open) = &mut self.transaction {
+            // A rollback to a savepoint can make the keys of a deferrable constraint dangle again.
+            open.deferral_mut().dangling.retain(|keys| keys.timing.is_deferrable);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_deferred`], for the notes from `first` on. All notes are kept.
+    pub(super) async fn run_checks(
+        &mut self,
+        first: usize,
+        commits: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
         let Some(deferral) = self.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
         let due: Vec<Dangling> =
-            deferral.dangling.iter().filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
+            deferral.dangling.iter().skip(first).filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
         if due.is_empty() {
             return Ok(());
         }
@@ -104,8 +123,6 @@ impl Session {
             self.give_back(checker);
             checked?;
         }
-        // A rollback to a savepoint can make the keys of a deferrable constraint dangle again.
-        self.open_mut()?.deferral_mut().dangling.retain(|keys| keys.timing.is_deferrable);
         Ok(())
     }
 }

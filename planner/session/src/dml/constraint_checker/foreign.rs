@@ -228,7 +228,7 @@ impl ConstraintChecker {
     }
 
     fn defer(&mut self, keys: &Dangling) -> bool {
-        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys.clone(), self.replaced.is_some()))
+        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys.clone(), self.waits_for_parts))
     }
 
     /// Fails if one of the keys is still missing and still referred to.

@@ -24,6 +24,8 @@ pub(crate) struct PartsScope {
     owns_replaced: bool,
     /// The replaced rows of the statement whose trigger or function runs this one.
     enclosing: Option<Replaced>,
+    /// Number of the deferred checks that other statements have noted.
+    earlier_checks: usize,
 }
 
 impl Session {
@@ -39,7 +41,8 @@ impl Session {
             let actions = Some(PendingActions { changes: Vec::new(), memory });
             *self.code.parts_mut() = Some(StatementParts { started_us: clock_us(), actions });
         }
-        Ok(PartsScope { owns_actions, owns_replaced, enclosing })
+        let earlier_checks = self.open_mut()?.deferral().check_count();
+        Ok(PartsScope { owns_actions, owns_replaced, enclosing, earlier_checks })
     }
 
     pub(crate) async fn end_parts(
@@ -56,6 +59,9 @@ impl Session {
             let replaced = self.open_mut()?.replaced_mut();
             enclosing.absorb(replaced.take().filter(|_| outcome.is_ok()).unwrap_or_default());
             *replaced = Some(enclosing);
+            if outcome.is_ok() && self.code.has_handler() {
+                Box::pin(self.run_checks(scope.earlier_checks, false, cancel)).await?;
+            }
         }
         if scope.owns_replaced {
             *self.open_mut()?.replaced_mut() = None;
@@ -70,6 +76,7 @@ impl Session {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let mut checker = self.checker(None, &catalog, snapshot.command, cancel);
+        checker.waits_for_parts = true;
         let followed = checker.follow_all(actions.changes).await;
         self.give_back(checker);
         followed

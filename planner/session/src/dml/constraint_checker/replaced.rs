@@ -13,14 +13,27 @@ use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
 use crate::dml::update_delete::hashes_of_rows;
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Replaced {
-    rows: HashMap<TableId, HashMap<u128, ReplacedCopies, Prehashed>>,
+    /// In the order of writing, so that a rollback within the statement takes back the last ones.
+    batches: Vec<ReplacedBatch>,
     /// Tables in which twins of replaced rows were written again.
     spared: HashSet<TableId>,
 }
 
-#[derive(Clone, Default)]
+struct ReplacedBatch {
+    table: TableId,
+    hashes: Vec<u128>,
+    is_repointed: bool,
+}
+
+/// The replaced rows of one table, which a search must skip.
+pub(crate) struct ReplacedFilter {
+    rows: HashMap<u128, ReplacedCopies, Prehashed>,
+    pub has_spared: bool,
+}
+
+#[derive(Default)]
 struct ReplacedCopies {
     count: u64,
     /// Whether the action of a foreign key has updated the row.
@@ -29,24 +42,22 @@ struct ReplacedCopies {
 
 impl Replaced {
     pub(super) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
-        let replaced = self.rows.entry(table.id).or_default();
-        for hash in hashes_of_rows(table, rows)? {
-            let copies = replaced.entry(hash).or_default();
-            *copies = ReplacedCopies { count: copies.count + 1, is_repointed };
-        }
+        self.batches.push(ReplacedBatch { table: table.id, hashes: hashes_of_rows(table, rows)?, is_repointed });
         Ok(())
     }
 
     /// Adds the rows that a nested statement has replaced.
     pub(super) fn absorb(&mut self, nested: Self) {
         self.spared.extend(nested.spared);
-        for (table, rows) in nested.rows {
-            let replaced = self.rows.entry(table).or_default();
-            for (hash, added) in rows {
-                let copies = replaced.entry(hash).or_default();
-                *copies = ReplacedCopies { count: copies.count + added.count, ..added };
-            }
-        }
+        self.batches.extend(nested.batches);
+    }
+
+    pub fn batch_count(&self) -> usize {
+        self.batches.len()
+    }
+
+    pub fn roll_back_to(&mut self, batch_count: usize) {
+        self.batches.truncate(batch_count);
     }
 
     pub(super) fn note_spared(&mut self, table: &Table) {
@@ -57,13 +68,25 @@ impl Replaced {
         self.spared.contains(&table.id)
     }
 
+    pub fn filter_for(&self, table: &Table) -> ReplacedFilter {
+        let mut filter = ReplacedFilter { rows: HashMap::default(), has_spared: self.has_spared(table) };
+        for batch in self.batches.iter().filter(|batch| batch.table == table.id) {
+            for hash in &batch.hashes {
+                let copies = filter.rows.entry(*hash).or_default();
+                *copies = ReplacedCopies { count: copies.count + 1, is_repointed: batch.is_repointed };
+            }
+        }
+        filter
+    }
+}
+
+impl ReplacedFilter {
     /// Which rows are not replaced yet. Of two changes of a row only one takes place, as in PostgreSQL. The action of a
     /// foreign key would come on top of the change there, so such a row fails the statement.
     ///
     /// Each replaced copy answers for one row, and is used up by it.
     fn untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
-        let replaced = self.rows.entry(table.id).or_default();
-        let is_untouched = |hash: u128| match replaced.get_mut(&hash).filter(|copies| copies.count > 0) {
+        let is_untouched = |hash: u128| match self.rows.get_mut(&hash).filter(|copies| copies.count > 0) {
             Some(copies) if copies.is_repointed => Err(SqlError::new(
                 TRIGGERED_DATA_CHANGE_VIOLATION,
                 "a row was already modified by an operation triggered by the current command",
