@@ -152,8 +152,8 @@ impl MetaClient {
                 })
                 .await
                 .map_err(|error| match error.refusal {
-                    // An earlier leader may have taken the proposal, even if the current leader refuses it because its disk
-                    // is full.
+                    // An earlier leader may have taken the proposal, even if the current leader refuses it because
+                    // its disk is full.
                     Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
                         Refusal::OutcomeUnknown(reason)
                     }
