@@ -51,6 +51,14 @@ impl Catalog {
         }
     }
 
+    /// Gives the copy of a table or schema the bucket of its original. Members of 0.2.0 would not (R43).
+    pub(super) fn copy_bucket(&mut self, original: u32, copy: u32) {
+        if self.cluster_version() >= ClusterVersion::SECOND {
+            // The value of a bucket's setting is never refused.
+            _ = self.set_setting(bucket_setting(copy), self.settings.get(&bucket_setting(original)).cloned());
+        }
+    }
+
     /// Forgets the oldest restore point if there are too many. Its backup stays.
     fn forget_restore_point(&mut self) {
         let points = || self.settings.iter().filter(|(name, _)| name.starts_with(RESTORE_POINT_PREFIX));

@@ -53,9 +53,10 @@ impl Catalog {
         }
     }
 
-    /// Owners, grants and comments.
+    /// Buckets, owners, grants and comments.
     fn copy_attachments(&mut self, oids: &Renumbering) {
         for (old, new) in &oids.0 {
+            self.copy_bucket(*old, *new);
             let Some(access) = self.access.get(old) else { continue };
             // The schema `public` of the first database is older than the role that owns it in all others.
             let is_first = *old == DatabaseId::MAIN.public_schema() && access.owner == BOOTSTRAP;

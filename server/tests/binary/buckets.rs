@@ -129,3 +129,18 @@ async fn points_that_need_too_many_chunks_are_refused() {
     assert!(answer.starts_with("413") && answer.contains("chunk interval"), "{answer}");
     assert_eq!(sql.one("SELECT count(*) FROM show_chunks('m')").await, "0");
 }
+
+#[tokio::test]
+async fn a_table_keeps_its_bucket_when_its_rows_are_copied() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v float8)").await;
+    write(&node, "db=meridian", "m v=1 60").await;
+    sql.run("SELECT create_hypertable('m', 'time', migrate_data => true)").await;
+    write(&node, "rp=long", "m v=2 60").await;
+    assert_eq!(values(&sql, "m").await, ["meridian/long|2", "public|1"]);
+    sql.run("CREATE DATABASE plant TEMPLATE meridian").await;
+    write(&node, "db=plant&rp=long", "m v=3 61").await;
+    let copy = Sql::connect_to(node.sql_port(), "plant").await;
+    assert_eq!(values(&copy, "m").await, ["meridian/long|2", "meridian/long|3", "public|1"]);
+}

@@ -12,6 +12,7 @@ use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::continuous::INTERNAL;
+use meridian_proto::database::bucket_setting;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{AccessChange, Grant, ObjectClass};
 use meridian_proto::schema::Column;
@@ -74,6 +75,9 @@ impl Session {
         }
         for column in old.schema.columns.iter().map(|Column { id, .. }| *id).chain([ColumnId(0)]) {
             self.copy_comment((old.id.0, column), (new.id.0, renumbered(column)), catalog)?;
+        }
+        if let Some(bucket) = catalog.view.setting(&bucket_setting(old.id.0)) {
+            self.keep(Command::SetSetting { name: bucket_setting(new.id.0), value: Some(bucket.to_owned()) })?;
         }
         let Table { namespace, name, mut constraints, mut generated, .. } = old.clone();
         constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
