@@ -14,6 +14,7 @@ use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
+use meridian_proto::workspace::workspace_of;
 
 use crate::actor::{Actor, denied};
 use crate::statement_catalog::{Overlay, PUBLIC, StatementCatalog};
@@ -26,16 +27,13 @@ impl StatementCatalog {
         Self { actor: Arc::clone(&SUPERUSER), view_owner: None, ..self.clone() }
     }
 
-    fn is_own_creation(&self, table: &Table) -> bool {
-        self.overlay.created.contains(&table.id)
-    }
-
     /// Checks for privileges on a table.
     pub fn check_table(&self, table: &Table, wanted: Privileges) -> Result<(), SqlError> {
         if self.actor.is_superuser {
             return Ok(());
         }
-        if !self.is_own_creation(table) {
+        // Until its commit, a new table is stored in a schema of the transaction's workspace.
+        if !self.overlay.created.contains(&table.id) || workspace_of(&table.namespace).is_none() {
             self.check_lookup(&table.namespace)?;
         }
         let (held, _) = self.actor.privileges(&self.view.access(table.id.0), ObjectClass::Relation);
@@ -52,10 +50,17 @@ impl StatementCatalog {
             return Ok(());
         }
         let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
-        let own = self.overlay.objects.iter().any(is_it) || self.overlay.temporary.as_deref() == Some(namespace);
+        let own = self.overlay.temporary.as_deref() == Some(namespace);
         let oid = match namespace {
             PUBLIC => PUBLIC_SCHEMA_OID,
-            _ => self.view.objects().find(|object| is_it(object)).map_or(0, |schema| schema.oid),
+            _ => self
+                .overlay
+                .objects
+                .iter()
+                .rev()
+                .chain(self.view.objects())
+                .find(|object| is_it(object))
+                .map_or(0, |schema| schema.oid),
         };
         let (held, _) = self.actor.privileges(&self.view.access(oid), ObjectClass::Schema);
         if own || held.has(wanted) { Ok(()) } else { Err(denied("schema", namespace)) }
@@ -92,15 +97,11 @@ impl StatementCatalog {
 
     /// Checks for ownership of a table, which most changes of its definition need.
     pub fn check_table_owner(&self, table: &Table) -> Result<(), SqlError> {
-        if self.is_own_creation(table) {
-            return Ok(());
-        }
         self.check_owner(table.id.0, "table", &table.name)
     }
 
     pub fn check_owner(&self, oid: u32, kind: &str, name: &str) -> Result<(), SqlError> {
-        let is_own = self.is_new_object(oid);
-        if is_own || self.actor.owns(&self.view.access(oid)) {
+        if self.actor.owns(&self.view.access(oid)) {
             return Ok(());
         }
         Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be owner of {kind} {name}")))
@@ -127,12 +128,13 @@ impl StatementCatalog {
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
     pub(crate) fn check_sequence(&self, object: &Object, wanted: Privileges) -> Result<(), SqlError> {
-        if self.actor.is_superuser || self.is_new_object(object.oid) {
+        if self.actor.is_superuser {
             return Ok(());
         }
         if let ObjectKind::Sequence(sequence) = &object.kind
             && let Some((table, column)) = sequence.owner
-            && let Some(GeneratedKind::Identity { .. }) = self.view.table(table).and_then(|of| of.generated(column))
+            && let Some(definition) = self.overlay.altered.get(&table).or(self.view.table(table))
+            && let Some(GeneratedKind::Identity { .. }) = definition.generated(column)
             && self.actor.privileges(&self.view.access(table.0), ObjectClass::Relation).0.has(Privileges::INSERT)
         {
             return Ok(());

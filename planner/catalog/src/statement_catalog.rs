@@ -95,9 +95,14 @@ pub struct DroppedChunk {
 impl Overlay {
     /// The view with the transaction's grants, and without the dropped chunks that still have their rows.
     pub fn apply_to(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
-        let view = if self.access.is_empty() { view } else { with_access(&view, &self.access) };
+        let view = self.apply_access(view);
         let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
+    }
+
+    /// The view with the transaction's owners and grants.
+    pub fn apply_access(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+        if self.access.is_empty() { view } else { with_access(&view, &self.access) }
     }
 
     /// Notes a GRANT, a REVOKE or a new owner. A name without an object is refused at the commit.
@@ -110,7 +115,13 @@ impl Overlay {
                 self.objects_of(view).filter(|of| is_schema(of) && of.name == *name).map(|of| of.oid).collect()
             }
             ObjectName::Relation { namespace, name } => match self.find(view, namespace, name) {
-                Some(table) => vec![table.id.0],
+                Some(table) => {
+                    // The query of a materialized view has the owner of its table.
+                    let is_query =
+                        |object: &&Arc<Object>| object.materialized().is_some_and(|stored| stored.table == table.id);
+                    let query = matches!(change, AccessChange::Own(_)).then(|| self.objects_of(view).find(is_query));
+                    [table.id.0].into_iter().chain(query.flatten().map(|query| query.oid)).collect()
+                }
                 None => {
                     let mut objects = self.objects_of(view).filter(|of| !is_schema(of));
                     let object = objects.find(|of| of.namespace == *namespace && of.name == *name);

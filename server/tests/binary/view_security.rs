@@ -155,3 +155,36 @@ async fn only_a_backup_with_view_options_has_the_format_that_older_releases_refu
         assert_eq!(descriptor[8..12], [number, 0, 0, 0]);
     }
 }
+
+#[tokio::test]
+async fn objects_have_their_owners_and_grants_before_the_commit() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE ROLE guest; GRANT ALL ON SCHEMA public TO guest").await;
+    sql.run(
+        "BEGIN; CREATE TABLE t (a int); CREATE VIEW v AS TABLE t; CREATE SEQUENCE s;
+         CREATE SCHEMA closed; CREATE TABLE closed.t (a int); GRANT SELECT ON closed.t TO guest;
+         CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; REVOKE ALL ON FUNCTION f FROM PUBLIC;
+         CREATE MATERIALIZED VIEW given AS SELECT current_user::text; ALTER MATERIALIZED VIEW given OWNER TO guest;
+         CREATE TABLE counted (id serial); ALTER TABLE counted OWNER TO guest;
+         SET ROLE guest; INSERT INTO counted DEFAULT VALUES;
+         CREATE FUNCTION who() RETURNS text SECURITY DEFINER LANGUAGE sql AS 'SELECT current_user::text';
+         CREATE TABLE own (id serial, name text CHECK (name = who())); INSERT INTO own (name) VALUES ('guest');
+         SAVEPOINT created",
+    )
+    .await;
+    for statement in [
+        "GRANT SELECT ON t TO guest",
+        "ALTER TABLE t OWNER TO guest",
+        "DROP VIEW v",
+        "TABLE closed.t",
+        "SELECT f()",
+        "SELECT nextval('s')",
+    ] {
+        assert_eq!(sql.fail(statement).await.0, "42501", "{statement}");
+        sql.run("ROLLBACK TO created").await;
+    }
+    sql.run("RESET ROLE; REFRESH MATERIALIZED VIEW given").await;
+    assert_eq!(sql.one("SELECT who(), * FROM given").await, "guest|guest");
+    sql.run("COMMIT").await;
+}

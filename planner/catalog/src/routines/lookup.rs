@@ -131,8 +131,7 @@ impl StatementCatalog {
             [(_, of)] if !routine.is_procedure => Declared::Value(of.clone()),
             _ => Declared::Row(outputs.into()),
         };
-        // The catalog learns the owner of a new routine only at the commit.
-        let owner = if self.is_new_object(oid) { self.actor.role } else { self.view.access(oid).owner };
+        let owner = self.view.access(oid).owner;
         Ok(Callee { oid, owner, routine, types, result })
     }
 
@@ -181,7 +180,7 @@ impl StatementCatalog {
 
     /// Checks that a role may look up a routine and call it.
     pub fn check_execute(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
-        if callee.oid != 0 && !self.is_new_object(callee.oid) {
+        if callee.oid != 0 {
             self.check_schema(callee.routine.name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
         }
         self.check_call(callee, role)
@@ -189,7 +188,7 @@ impl StatementCatalog {
 
     /// Checks a call in a query. Within a view, the reader needs EXECUTE, but no USAGE on the routine's schema.
     pub(crate) fn check_call(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
-        if callee.oid == 0 || self.is_new_object(callee.oid) {
+        if callee.oid == 0 {
             return Ok(());
         }
         let Routine { name, .. } = &callee.routine;

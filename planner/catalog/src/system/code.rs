@@ -116,8 +116,7 @@ pub(super) fn type_oid(catalog: &StatementCatalog, name: &str) -> u32 {
 
 fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
     let access = catalog.view.access(object.oid);
-    let is_default =
-        catalog.is_new_object(object.oid) || matches!(access.grants.as_slice(), [only] if only.grantee == EVERYBODY);
+    let is_default = matches!(access.grants.as_slice(), [only] if only.grantee == EVERYBODY);
     let settings: Vec<String> = routine
         .settings
         .iter()

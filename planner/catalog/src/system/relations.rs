@@ -276,8 +276,7 @@ impl RelationRow {
     /// The row with the owner and the privileges that the catalog has.
     fn owned(self, catalog: &StatementCatalog) -> Self {
         let class = if self.kind == RelationKind::Sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
-        let is_new = catalog.overlay.created.contains(&TableId(self.oid)) || catalog.is_new_object(self.oid);
-        let owner = if is_new { catalog.actor.role } else { catalog.view.access(self.oid).owner };
+        let owner = catalog.view.access(self.oid).owner;
         Self {
             owner,
             owner_name: role_name(&catalog.view, owner).unwrap_or_default(),

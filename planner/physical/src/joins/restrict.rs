@@ -180,8 +180,8 @@ fn sources_of(plan: &Plan, position: usize) -> Vec<Option<usize>> {
             || plan.downcast_ref::<WindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
             || plan.downcast_ref::<BoundedWindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
             || plan.is::<UnionExec>()
-// Comparisons with constants are leakproof.
-|| plan.is::<BarrierExec>()
+            // Comparisons with constants are leakproof.
+            || plan.is::<BarrierExec>()
             || facts_of(plan.as_ref()).is_exchange
             || matches!(plan.name(), "SortExec" | "SortPreservingMergeExec" | "InterleaveExec");
         keeps_column.then_some(position)

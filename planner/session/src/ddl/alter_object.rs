@@ -166,9 +166,6 @@ impl Session {
         let oid =
             self.keep_new_object(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog).await?;
         self.copy_comment((object.oid, ColumnId(0)), (oid, ColumnId(0)), catalog)?;
-        if catalog.is_new_object(object.oid) {
-            return Ok(());
-        }
         let access = catalog.view.access(object.oid);
         let mut changes = std::iter::once(AccessChange::Own(access.owner))
             .chain(access.grants.iter().copied().map(AccessChange::Grant));

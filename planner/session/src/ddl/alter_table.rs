@@ -21,6 +21,7 @@ use super::continuous::check_materialization_kept;
 use super::create_table::relation_name;
 use super::definitions::name_of;
 use super::objects::kind_of;
+use super::roles::own_sequences;
 use super::{done, named_column, no_constraint};
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
@@ -116,7 +117,11 @@ impl Session {
                 self.move_table(&table, Table { namespace, ..table.clone() }, &catalog).await
             }
             TableAction::RenameConstraint { from, to } => self.keep_table(with_constraint_renamed(table, from, to)?),
-            TableAction::Own { owner } => self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog),
+            TableAction::Own { owner } => {
+                self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog)?;
+                let sequences = own_sequences(id, self.role_of(owner, &catalog)?, &catalog);
+                sequences.into_iter().try_for_each(|command| self.keep(command))
+            }
             TableAction::AddConstraint(spec) => self.add_constraint(id, spec, cancel).await,
             TableAction::AddIndex { spec, if_not_exists } => match self.add_constraint(id, spec, cancel).await {
                 Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),

@@ -73,8 +73,7 @@ impl Session {
         let mut query = Object::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
         if has_rows {
             // The query may call its owner's code, which must not get the privileges of a superuser who refreshes.
-            let is_new = catalog.is_new_object(query.oid);
-            let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner).filter(|_| !is_new);
+            let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner);
             let before = owner.map(|owner| self.switch_role(owner));
             let filled = self.store_result(&table, view_in(&mut query)?, cancel).await;
             before.into_iter().for_each(|before| drop(self.switch_role(before)));

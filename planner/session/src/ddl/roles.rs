@@ -28,7 +28,7 @@ use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
     PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
-use meridian_proto::{RoleId, SqlType, TimeUs};
+use meridian_proto::{RoleId, SqlType, TableId, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
@@ -43,7 +43,6 @@ pub(super) const TRIES_MAX: u32 = 5;
 struct Object {
     name: ObjectName,
     class: ObjectClass,
-    /// 0 for one that the transaction created.
     oid: u32,
     shown: String,
 }
@@ -194,7 +193,8 @@ impl Session {
             RoleStatement::Own { object, owner } => {
                 let owner = self.role_of(owner, &catalog)?;
                 let object = find_object(object, &catalog)?;
-                let commands = vec![own(&object, owner, &catalog)?];
+                let mut commands = vec![own(&object, owner, &catalog)?];
+                commands.extend(own_sequences(TableId(object.oid), owner, &catalog));
                 if object.class == ObjectClass::Database
                     && !(catalog.actor.creates_databases || catalog.actor.is_superuser)
                 {
@@ -393,7 +393,7 @@ impl Session {
                     schemas.contains(&of.namespace)
                         && definition_of(of).is_ok_and(|routine| routine.is_procedure == *is_procedure)
                 });
-                all.iter().map(|routine| routine_object(routine, catalog)).collect()
+                all.iter().map(|routine| routine_object(routine)).collect()
             }
             Targets::Objects(targets) => {
                 // Everybody may call the built-in functions.
@@ -445,9 +445,6 @@ impl Session {
         is_grant: bool,
         catalog: &StatementCatalog,
     ) -> Result<Privileges, SqlError> {
-        if object.oid == 0 {
-            return Ok(asked);
-        }
         let (held, grantable) = catalog.actor.privileges(&catalog.view.access(object.oid), object.class);
         let granted = Privileges(asked.0 & grantable.0);
         if granted == asked {
@@ -650,25 +647,32 @@ fn refused_object(object: &Object) -> SqlError {
 /// The command that gives an object to another role. A role can only give away what it owns, to a role that it is a
 /// member of.
 fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Command, SqlError> {
-    if object.oid != 0 {
-        let kind = if object.class == ObjectClass::Database { "database" } else { "relation" };
-        catalog.check_owner(object.oid, kind, &object.shown)?;
-    }
+    let kind = if object.class == ObjectClass::Database { "database" } else { "relation" };
+    catalog.check_owner(object.oid, kind, &object.shown)?;
     if !catalog.actor.is_member(owner) {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
     }
     Ok(Command::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
 }
 
-fn routine_object(routine: &meridian_proto::object::Object, catalog: &StatementCatalog) -> Object {
+/// The commands that give the sequences of a table's columns to its new owner.
+pub(super) fn own_sequences(table: TableId, owner: RoleId, catalog: &StatementCatalog) -> Vec<Command> {
+    let owned = catalog.overlay.objects_of(&catalog.view).filter(|object| object.owning_table() == Some(table));
+    owned
+        .filter(|object| matches!(object.kind, ObjectKind::Sequence(_)))
+        .map(|sequence| ObjectName::Relation { namespace: sequence.namespace.clone(), name: sequence.name.clone() })
+        .map(|object| Command::ChangeAccess { object, change: AccessChange::Own(owner) })
+        .collect()
+}
+
+fn routine_object(routine: &meridian_proto::object::Object) -> Object {
     let name = ObjectName::Relation { namespace: routine.namespace.clone(), name: routine.name.clone() };
-    let oid = if catalog.is_new_object(routine.oid) { 0 } else { routine.oid };
-    Object { name, class: ObjectClass::Routine, oid, shown: routine.name.clone() }
+    Object { name, class: ObjectClass::Routine, oid: routine.oid, shown: routine.name.clone() }
 }
 
 fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, SqlError> {
     match target {
-        Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?, catalog)),
+        Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?)),
         Target::Database(name) => {
             all_databases(catalog).find(|of| of.shown == *name).ok_or_else(|| no_database(name).into())
         }
@@ -684,15 +688,12 @@ fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, Sq
                 shown: name.clone(),
             };
             if let Some(table) = catalog.resolve(name) {
-                let is_new = catalog.overlay.created.contains(&table.id);
-                let oid = if is_new { 0 } else { table.id.0 };
-                return Ok(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
+                return Ok(relation(&table.namespace, &table.name, ObjectClass::Relation, table.id.0));
             }
             let object = catalog.object(name).ok_or_else(|| name.not_found())?;
             let is_sequence = matches!(object.kind, ObjectKind::Sequence(_));
             let class = if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
-            let is_new = catalog.is_new_object(object.oid);
-            Ok(relation(&object.namespace, &object.name, class, if is_new { 0 } else { object.oid }))
+            Ok(relation(&object.namespace, &object.name, class, object.oid))
         }
     }
 }
@@ -722,17 +723,14 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
     };
     let mut all = vec![public];
     for table in catalog.tables() {
-        let is_new = catalog.overlay.created.contains(&table.id);
-        let oid = if is_new { 0 } else { table.id.0 };
-        all.push(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
+        all.push(relation(&table.namespace, &table.name, ObjectClass::Relation, table.id.0));
     }
     for object in catalog.objects() {
-        let is_new = catalog.is_new_object(object.oid);
-        let oid = if is_new { 0 } else { object.oid };
+        let oid = object.oid;
         all.push(match object.kind {
             ObjectKind::Trigger(_) => continue,
             ObjectKind::View(_) if object.materialized().is_some() => continue,
-            ObjectKind::Routine(_) => routine_object(&object, catalog),
+            ObjectKind::Routine(_) => routine_object(&object),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
             ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
@@ -757,12 +755,8 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
 
     for object in all_objects(catalog).into_iter().chain(all_databases(catalog)) {
         let access = catalog.view.access(object.oid);
-        if object.oid != 0
-            && object.oid != PUBLIC_SCHEMA_OID
-            && object.class != ObjectClass::Database
-            && roles.contains(&access.owner)
-        {
-            let table = catalog.view.tables().find(|table| table.id.0 == object.oid);
+        if object.oid != PUBLIC_SCHEMA_OID && object.class != ObjectClass::Database && roles.contains(&access.owner) {
+            let table = catalog.view.table(TableId(object.oid)).and_then(|stored| catalog.overlay.table(stored));
             match (table, object.class) {
                 (Some(table), _) => commands.push(Command::DropTable {
                     namespace: table.namespace.clone(),
@@ -790,7 +784,7 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
 }
 
 fn is_column_sequence(catalog: &StatementCatalog, oid: u32) -> bool {
-    let mut objects = catalog.view.objects();
+    let mut objects = catalog.overlay.objects_of(&catalog.view);
     objects.any(|object| {
         object.oid == oid && matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some())
     })

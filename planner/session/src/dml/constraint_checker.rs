@@ -151,7 +151,8 @@ impl ConstraintChecker {
         let own = Some((self.writes.id(), snapshot.unseen));
         let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
-        let catalog = StatementCatalog { view: Arc::clone(&snapshot.view), source, ..self.catalog.clone() };
+        let view = self.catalog.overlay.apply_access(Arc::clone(&snapshot.view));
+        let catalog = StatementCatalog { view, source, ..self.catalog.clone() };
         Now { snapshot, catalog }
     }
 
