@@ -45,7 +45,10 @@ async fn the_bridge_slows_a_link() {
         // A process with threads cannot enter a user namespace, so the test starts again within one.
         assert!(std::env::var_os("IS_MAPPED").is_none(), "namespaces are forbidden");
         let mut again = program("unshare");
-        again.arg("--map-root-user").arg(std::env::current_exe().unwrap()).arg("the_bridge_slows_a_link");
+        again
+            .arg("--map-root-user")
+            .arg(std::env::current_exe().unwrap())
+            .args(["--ignored", "the_bridge_slows_a_link"]);
         return execute(again.env("IS_MAPPED", "1")).unwrap();
     };
     let mut bridge = Bridge::create(isolation).unwrap();
