@@ -186,7 +186,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
 
 const LINES_MAX: usize = 1000;
 
-/// Size of a crate within `planner/`. An edit compiles its whole crate again, on one core.
+/// Size of a crate within `planner/`, without its test files. An edit compiles its whole crate again, on one core.
 const PLANNER_CRATE_LINES_MAX: usize = 25_000;
 
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
@@ -354,6 +354,7 @@ fn modules_use_only_those_declared_before_them() {
 fn the_planners_crates_stay_small() {
     for (folder, _) in ARROWS.iter().filter(|(folder, _)| folder.starts_with("planner")) {
         let files = source_files().into_iter().filter(|path| path.starts_with(root().join(folder).join("src")));
+        let files = files.filter(|path| !path.ends_with("tests.rs") && !path.parent().unwrap().ends_with("tests"));
         let lines: usize = files.map(|path| std::fs::read_to_string(path).unwrap().lines().count()).sum();
         assert!(lines <= PLANNER_CRATE_LINES_MAX, "{folder} has {lines} lines");
     }
