@@ -54,6 +54,10 @@ impl Node {
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
         });
         node._folder = Some(folder);
+        // Plans and memory budgets follow the number of shards, which would otherwise be the machine's.
+        if !flags.iter().any(|flag| flag.contains("shards")) {
+            node.spec.flags.extend(["--shards", "2"].map(String::from));
+        }
         node.run();
         node.wait_ready();
         node
