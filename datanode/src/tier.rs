@@ -127,6 +127,8 @@ impl Tier {
         let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
         let advanced = runtime.spawn(advance_timeline(cluster, self.random())).await.map_err(lost)?;
         let timeline = advanced.map_err(|refusal| unavailable(&refusal))?;
+        // The share may have gone during an election, and an upload would create the tier in its mount point.
+        self.check_mounted().await?;
         self.run(move |store| async move { store.announce(id, &timeline).await.map(|()| timeline.tip()) }).await
     }
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use meridian_store::{Location, S3Options};
+use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Sql, assert_refused, meridian, until};
 use crate::tiering::{SUMS, TIER_ALL, fill, segments_in};
@@ -215,6 +217,22 @@ async fn no_backup_goes_into_the_mount_point_of_a_missing_share() {
     node.restart();
     node.connect().await.run("CALL backup_cluster()").await;
     other.assert_backups_are_whole();
+}
+
+#[tokio::test]
+async fn a_share_that_goes_while_a_node_waits_for_the_meta_group_is_not_written() {
+    let site = Site::new("tier");
+    let cluster = Cluster::start_with(1, 1, &site.flags());
+    let sql = cluster.connect().await;
+    fill(&sql, 1).await;
+    cluster.access[0].signal(Signal::SIGSTOP);
+    // An announcement is due twice a second, and nothing shows that it has begun to wait.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    fs::rename(site.path("store"), site.path("away")).unwrap();
+    fs::create_dir(site.path("store")).unwrap();
+    cluster.access[0].signal(Signal::SIGCONT);
+    until("an announcement fails", || cluster.data[0].log().contains("the timeline is not announced")).await;
+    assert_eq!(fs::read_dir(site.path("store")).unwrap().count(), 0);
 }
 
 #[tokio::test]
