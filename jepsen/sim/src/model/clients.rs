@@ -120,13 +120,16 @@ impl World {
         mut seen: Vec<Row>,
         change: Change,
     ) -> Result<(), String> {
-        let Change { chunk, removed: mut chosen, added } = change;
+        let Change { chunk, removed: mut chosen, mut added } = change;
         let (definition, mut read) = (transaction.definition, transaction.command);
         let piece = |command, removed: Vec<Row>, added| {
             let deleted = (!removed.is_empty()).then(|| definition.deletion(&removed));
             Piece { command, change: Change { chunk, removed, added }, deleted, spared: Vec::new() }
         };
-        let others = seen.iter().copied().filter(|row| added.contains(row) && !chosen.contains(row)).collect();
+        // One of the new rows equals the rows that the trigger deletes.
+        let other = seen.iter().copied().find(|row| !chosen.contains(row));
+        added.extend(other);
+        let others = seen.iter().copied().filter(|row| Some(*row) == other).collect();
         let trigger = piece(CommandId(read.0 + 1), others, vec![self.pick(&chosen)]);
         let last = CommandId(read.0 + 2);
         transaction.command = last;
