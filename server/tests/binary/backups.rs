@@ -340,6 +340,8 @@ async fn a_backup_of_format_1_is_restored() {
     let (sql, expected) = (restored.connect().await, fresh.connect().await);
     sql.run("CALL restore_cluster()").await;
     fill(&expected).await;
+    // Views had no options in format 1.
+    expected.run("ALTER VIEW named RESET (security_barrier)").await;
     // Verifiers have a random salt.
     for query in STATE.iter().filter(|query| !query.contains("rolpassword")) {
         assert_eq!(sql.rows(query).await, expected.rows(query).await, "{query}");
