@@ -3,13 +3,15 @@
 //! DataFusion pushes a condition below the aggregate if all columns that it names are keys, which is also true if it
 //! names none. `SELECT count(*) FROM t HAVING random() > 2` returns no row. Below the aggregate the condition would
 //! only empty the input, and the query would return a row with a count of 0.
+//!
+//! DataFusion also copies a condition on a join's key to the other side. A volatile one would then be decided twice.
 
 use std::sync::Arc;
 
-use datafusion::common::Result;
+use datafusion::common::{DataFusionError, Result};
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
@@ -36,6 +38,9 @@ impl OptimizerRule for FilterPushDown {
         if let Some(filtered) = filter_outer_rows(&plan)? {
             return Ok(filtered);
         }
+        if has_volatile_key_condition(&plan) {
+            return self.push_without_keys(plan, config);
+        }
         let Some((conditions, input)) = conditions_of(&plan) else { return self.0.rewrite(plan, config) };
         let is_aggregate = matches!(input.as_ref(), LogicalPlan::Aggregate(_));
         let may_move =
@@ -46,6 +51,41 @@ impl OptimizerRule for FilterPushDown {
         let pushed = self.0.rewrite(LogicalPlan::Filter(Filter::new(moving, Arc::clone(input))), config)?;
         Ok(pushed.update_data(|plan| LogicalPlan::Filter(Filter::new(others, Arc::new(plan)))))
     }
+}
+
+impl FilterPushDown {
+    /// Pushes conditions into a join whose keys are hidden meanwhile, so that nothing is inferred from them.
+    fn push_without_keys(
+        &self,
+        mut plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        let keys = std::mem::take(&mut join_below_filters(&mut plan)?.on);
+        let mut pushed = self.0.rewrite(plan, config)?;
+        join_below_filters(&mut pushed.data)?.on = keys;
+        Ok(pushed)
+    }
+}
+
+fn join_below_filters(plan: &mut LogicalPlan) -> Result<&mut Join> {
+    match plan {
+        LogicalPlan::Filter(filter) => join_below_filters(Arc::make_mut(&mut filter.input)),
+        LogicalPlan::Join(join) => Ok(join),
+        _ => Err(DataFusionError::Internal("no join lies below the filters".to_owned())),
+    }
+}
+
+/// Whether the plan is a join, below any filters, with a volatile condition that names one of its keys.
+fn has_volatile_key_condition(mut plan: &LogicalPlan) -> bool {
+    let mut predicates = Vec::new();
+    while let LogicalPlan::Filter(filter) = plan {
+        predicates.push(&filter.predicate);
+        plan = &filter.input;
+    }
+    let LogicalPlan::Join(join) = plan else { return false };
+    let keys = || join.on.iter().flat_map(|(left, right)| [left, right]).filter_map(Expr::try_as_col);
+    let mut conditions = predicates.into_iter().chain(&join.filter).flat_map(split_conjunction);
+    conditions.any(|condition| condition.is_volatile() && keys().any(|key| condition.column_refs().contains(key)))
 }
 
 /// The conditions of all adjacent filters above an aggregate or a projection. They are taken together, because
