@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use datafusion::common::{DataFusionError, Result};
 use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;

@@ -11,7 +11,9 @@ use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind}
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{
+    DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, WRONG_OBJECT_TYPE,
+};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +36,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(change.tag)?;
         let catalog = self.catalog_now(cancel).await?;
+        check_rename_schema(change, &catalog)?;
         if let Some(aggregate) = catalog.aggregate(&change.table) {
             Box::pin(self.change_aggregate(&aggregate, &change.actions, &catalog, cancel)).await?;
             return Ok(done(change.tag));
@@ -73,7 +76,7 @@ impl Session {
         };
         catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
         let change = match change.actions.as_slice() {
-            [TableAction::RenameTable { to }] => ObjectChange::Rename(to.clone()),
+            [TableAction::RenameTable { to, .. }] => ObjectChange::Rename(to.clone()),
             [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
             _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),
@@ -109,7 +112,7 @@ impl Session {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
             }
             TableAction::AlterIdentity { column, change } => self.alter_identity(table, column, change, &catalog).await,
-            TableAction::RenameTable { to } => {
+            TableAction::RenameTable { to, .. } => {
                 self.move_table(&table, Table { name: to.clone(), ..table.clone() }, &catalog).await
             }
             TableAction::SetSchema { to } => {
@@ -213,6 +216,20 @@ impl Session {
 fn fits_materialized(action: &TableAction) -> bool {
     use TableAction::{AddIndex, Own, RenameTable, SetSchema, TuneColumn};
     matches!(action, AddIndex { .. } | Own { .. } | RenameTable { .. } | SetSchema { .. } | TuneColumn { .. })
+}
+
+fn check_rename_schema(change: &TableChange, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    for action in &change.actions {
+        let TableAction::RenameTable { schema: Some(schema), .. } = action else { continue };
+        let is_elsewhere = match catalog.object(&change.table) {
+            Some(object) => object.namespace != *schema,
+            None => catalog.resolve(&change.table).is_some_and(|table| table.namespace != *schema),
+        };
+        if is_elsewhere {
+            return Err(SqlError::new(SYNTAX_ERROR, "RENAME TO cannot change the schema").with_hint("Use SET SCHEMA."));
+        }
+    }
+    Ok(())
 }
 
 fn lock_mode(action: &TableAction) -> LockMode {

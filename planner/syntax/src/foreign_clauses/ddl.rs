@@ -8,7 +8,6 @@ use sqlparser::tokenizer::TokenWithSpan;
 
 use super::rejection::{ClauseCheck, reject};
 use crate::keywords::keyword;
-use crate::name::object_name;
 
 pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) -> ClauseCheck {
     // sqlparser reads the modifiers of a table after each CREATE, and leaves them out of other trees.
@@ -141,7 +140,7 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
 }
 
 fn alter_table(alter: &ast::AlterTable) -> ClauseCheck {
-    let ast::AlterTable { name, if_exists: _, only: _, operations, location, on_cluster, table_type, end_token: _ } =
+    let ast::AlterTable { name: _, if_exists: _, only: _, operations, location, on_cluster, table_type, end_token: _ } =
         alter;
     for operation in operations {
         match operation {
@@ -156,11 +155,6 @@ fn alter_table(alter: &ast::AlterTable) -> ClauseCheck {
             }
             // Existing rows are checked in spite of NOT VALID.
             ast::AlterTableOperation::AddConstraint { constraint: added, not_valid: _ } => constraint(added)?,
-            ast::AlterTableOperation::RenameTable { table_name } => {
-                let (ast::RenameTableNameKind::To(new) | ast::RenameTableNameKind::As(new)) = table_name;
-                let [old, new] = [name, new].map(|name| object_name(name).ok().and_then(|name| name.schema));
-                reject(&[(new.is_some() && new != old, "a schema in RENAME TO")])?;
-            }
             _ => {}
         }
     }

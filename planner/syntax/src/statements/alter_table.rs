@@ -46,6 +46,8 @@ pub enum TableAction {
     },
     RenameTable {
         to: String,
+        /// The schema before the new name. PostgreSQL allows none; here it may be the table's own.
+        schema: Option<String>,
     },
     RenameConstraint {
         from: String,
@@ -196,7 +198,8 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
         }
         AlterTableOperation::RenameTable { table_name } => {
             let (ast::RenameTableNameKind::To(name) | ast::RenameTableNameKind::As(name)) = table_name;
-            vec![TableAction::RenameTable { to: object_name(&name)?.name }]
+            let name = object_name(&name)?;
+            vec![TableAction::RenameTable { to: name.name, schema: name.schema }]
         }
         AlterTableOperation::RenameConstraint { old_name, new_name } => {
             vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]

@@ -62,7 +62,7 @@ impl Session {
         catalog.check_owner(object.oid, "view", &object.name)?;
         match actions {
             [] => Ok(()),
-            [TableAction::RenameTable { to }] => self.move_object(object, &object.namespace, to, catalog).await,
+            [TableAction::RenameTable { to, .. }] => self.move_object(object, &object.namespace, to, catalog).await,
             [TableAction::SetSchema { to }] if !to.starts_with("pg_") => {
                 let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
                 self.move_object(object, &namespace, &object.name, catalog).await
