@@ -15,6 +15,8 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::object::Object;
+use meridian_proto::role::AccessChange;
 use meridian_proto::schema::{Column, HIDDEN_PREFIX};
 use meridian_proto::sqlstate::{
     DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
@@ -23,7 +25,7 @@ use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::referring;
-use super::create_table::sequence_for;
+use super::create_table::{relation_name, sequence_for};
 use super::{column_mut, named_column};
 use crate::session::Session;
 use crate::transaction::pending_ddl::{path, sequence_owner};
@@ -48,11 +50,8 @@ impl Session {
             catalog.resolve_type(&mut column, name)?;
         }
         if let Some(sequence) = &new.sequence {
-            self.keep_new_object(
-                sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog),
-                catalog,
-            )
-            .await?;
+            let object = sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog);
+            self.keep_column_sequence(object, table.id, catalog).await?;
         }
         let has_values = column.default.as_ref().is_some_and(|text| text != "NULL")
             || new.generated.is_some()
@@ -185,9 +184,22 @@ impl Session {
             return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let (id, sequence) = (column.id, options.create(&column.sql_type)?);
-        self.keep_new_object(sequence_for(&before, column, &sequence, options.name.clone(), catalog), catalog).await?;
+        let object = sequence_for(&before, column, &sequence, options.name.clone(), catalog);
+        self.keep_column_sequence(object, before.id, catalog).await?;
         table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
         self.keep_table(table)
+    }
+
+    /// Creates the sequence of a column. It belongs to the table's owner, whoever alters the table.
+    async fn keep_column_sequence(
+        &mut self,
+        sequence: Object,
+        table: TableId,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let object = relation_name(&sequence.namespace, &sequence.name);
+        self.keep_new_object(sequence, catalog).await?;
+        self.keep(Command::ChangeAccess { object, change: AccessChange::Own(catalog.view.access(table.0).owner) })
     }
 
     pub(crate) async fn alter_identity(
