@@ -40,6 +40,11 @@ pub fn flip_bit(path: &Path, offset: u64) {
 fn used_bytes(path: &Path) -> u64 {
     let mut bytes = Vec::new();
     File::open(path).unwrap().read_to_end(&mut bytes).unwrap();
+    // A log is mostly zeros, and an unoptimised loop over single bytes takes seconds for them.
+    let mut bytes = bytes.as_slice();
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = rest;
+    }
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |position| position as u64 + 1)
 }
 
