@@ -197,7 +197,12 @@ impl Recovery<'_> {
             let request = wire::FenceRequest { cluster_id, node: node.0, generation: Some(generation) };
             let stopped = async {
                 caller.call(async || caller.data_node(address).fence(request.clone()).await).await?;
-                self.until(async || Ok(self.fence_of(address).await?.is_stopped)).await
+                // The node restarts now, which may take longer than the timeout of one call.
+                self.until(async || match self.fence_of(address).await {
+                    Err(Refusal::Unavailable(_)) => Ok(false),
+                    answer => Ok(answer?.is_stopped),
+                })
+                .await
             };
             stopped.await.map_err(|refusal| caller.failure("stop the data node", address, &refusal))
         });
