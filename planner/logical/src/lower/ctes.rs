@@ -31,7 +31,7 @@ pub(super) enum CteRows {
     Copied {
         cte: Box<Cte>,
         /// The plan for the first use, which is made in advance to learn its size.
-        first: Option<Rows>,
+        first: Option<Box<Rows>>,
     },
     /// The plan that reads the computed rows.
     Once(Box<LogicalPlan>),
@@ -60,7 +60,7 @@ impl Lowering<'_> {
                     materialized.push(computed);
                     CteRows::Once(Box::new(reader))
                 }
-                first => CteRows::Copied { cte: Box::new(cte.clone()), first },
+                first => CteRows::Copied { cte: Box::new(cte.clone()), first: first.map(Box::new) },
             };
             self.frame().ctes.push(rows);
         }
@@ -94,7 +94,7 @@ impl Lowering<'_> {
             }
             CteRows::Copied { cte, first } => {
                 if let Some(rows) = first.take() {
-                    return Ok(rows);
+                    return Ok(*rows);
                 }
                 let (cte, inner) = (cte.clone(), self.frames.split_off(level + 1));
                 let rows = self.cte_rows(&cte, index);

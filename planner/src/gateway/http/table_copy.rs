@@ -91,7 +91,7 @@ fn set_compression(table: &Table) -> Option<Command> {
 
 /// The catalog numbers the columns of a new table from 1, without the gaps that dropped columns have left.
 fn new_id(table: &Table, old: ColumnId) -> ColumnId {
-    table.schema.position_of(old).map_or(old, |position| ColumnId(position as u16 + 1))
+    table.schema.position_of(old).and_then(|position| u16::try_from(position + 1).ok()).map_or(old, ColumnId)
 }
 
 fn name_of(table: &Table, id: ColumnId) -> String {
