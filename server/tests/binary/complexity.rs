@@ -21,6 +21,7 @@ fn joined(count: usize, operator: &str, condition: impl Fn(usize) -> String) -> 
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn long_conditions_are_answered() {
     let (node, sql) = start().await;
     let many = |operator: &str, comparison: &str| joined(950, operator, |n| format!("n {comparison} {}", n + 1000));

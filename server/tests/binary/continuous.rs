@@ -25,6 +25,7 @@ const AGGREGATES: [(&str, &str); 4] = [
 ];
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn refreshed_buckets_equal_their_recomputation() {
     let number = |name| std::env::var(name).map_or(1, |value| value.parse::<u64>().expect("a number"));
     let mut cluster = Cluster::start(1, 2);

@@ -210,6 +210,7 @@ fn peak_mib(process: u32) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn a_short_statement_does_not_make_more_than_there_is_memory_for() {
     const PEAK_MIB_MAX: u64 = 1024;
     let node = Node::start();

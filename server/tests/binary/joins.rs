@@ -105,6 +105,7 @@ async fn a_join_that_does_not_fit_spills() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn very_many_groups_are_the_same_in_memory_and_from_files() {
     for (memory, spills) in [("sql.memory=1GiB", false), ("sql.memory=32MiB", true)] {
         let node = Node::start_with(&["--set", memory]);

@@ -274,6 +274,7 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn leaves_give_the_rows_of_the_plain_scan_over_segments_and_fresh_rows() {
     let node = Node::start_with(&["--shards", "2", "--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
@@ -365,6 +366,7 @@ async fn a_limit_on_sorted_rows_reads_little() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn leaves_work_on_several_data_nodes() {
     let cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;

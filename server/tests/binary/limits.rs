@@ -51,6 +51,7 @@ const LOAD: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "second suite: a long run"]
 async fn a_node_at_its_limits_refuses_and_neither_grows_nor_forgets() {
     let node = start();
     let sql = node.connect().await;

@@ -43,6 +43,7 @@ async fn fill(sql: &Sql) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "second suite: a long run"]
 async fn many_clients_group_more_texts_than_memory_holds() {
     let mut node = node(&[]);
     fill(&node.connect().await).await;
@@ -94,6 +95,7 @@ async fn temporary_files_have_a_limit() {
 
 /// The first rows of a statement may come before it holds anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "second suite: a long run"]
 async fn a_turn_lasts_while_rows_are_read() {
     let node = node(&[]);
     fill(&node.connect().await).await;

@@ -56,6 +56,7 @@ fn nested(levels: usize, inner: &str, around: impl Fn(&str) -> String) -> String
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn windows_hold_no_more_than_the_budget() {
     let small = Small::start().await;
     let over = |window: &str, rows: usize| {

@@ -97,6 +97,7 @@ async fn blockers_and_exported_snapshots_are_known_on_other_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn racing_sessions_never_hold_a_lock_together() {
     let cluster = Cluster::start(3, 0);
     let holders = &std::cell::Cell::new(0);

@@ -131,6 +131,7 @@ async fn a_query_with_a_semicolon_is_read_again_when_another_plan_is_kept() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn kept_plans_answer_as_new_ones_do() {
     let cluster = Cluster::start(1, 2);
     let (kept, planned) = (cluster.connect().await, cluster.connect().await);

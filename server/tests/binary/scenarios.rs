@@ -17,11 +17,13 @@ async fn one_node_with_fresh_chunks() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn one_node_with_compressed_chunks() {
     run_all(Node::start().sql_port(), true).await;
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn three_nodes_with_fresh_chunks() {
     run_all(Cluster::start(1, 3).access[0].sql_port(), false).await;
 }

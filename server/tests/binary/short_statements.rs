@@ -39,6 +39,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn contended_rows_lose_no_change_by_any_way() {
     let cluster = Cluster::start(1, 2);
     let sql = cluster.connect().await;

@@ -78,6 +78,7 @@ async fn any_number_of_unread_results_refuses_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "second suite: a long run"]
 async fn what_a_vanished_gateway_asked_for_is_given_up() {
     let proxy = Proxy::start();
     let advertised = format!("cluster.advertise={}", proxy.address());

@@ -29,6 +29,7 @@ async fn until_state(sql: &Sql, node: &Node, state: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second suite: a long run"]
 async fn all_nodes_restart_in_turn_while_writes_go_on() {
     let mut cluster = Cluster::start_with(3, 3, &[NEVER_DEAD]);
     cluster.wait_voters(3);

@@ -95,6 +95,7 @@ async fn windows_that_follow_one_another_store_every_bucket_once() {
 
 /// Rows arrive hour by hour, and each hour has the refresh of a policy.
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn aggregates_equal_their_queries_while_clocks_change() {
     let (node, mut random) = (Node::start(), Choices::random(1));
     let sql = node.connect().await;

@@ -84,6 +84,7 @@ async fn change(sql: &Sql, statement: &str) {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn uuids_of_one_millisecond_keep_their_order_wherever_they_are_stored() {
     let mut cluster = Cluster::start(1, 2);
     let sql = cluster.connect().await;
