@@ -471,6 +471,11 @@ fn operators_that_need_one_partition_are_pushable_over_one() {
 
 #[test]
 fn deep_nesting_is_refused_where_it_is_made() {
+    // Unoptimised, DataFusion's recursion over these expressions outgrows the stack of a test's thread.
+    std::thread::Builder::new().stack_size(64 << 20).spawn(check_deep_nesting).unwrap().join().unwrap();
+}
+
+fn check_deep_nesting() {
     let long = (0..500_i64).map(|n| col("n").not_eq(lit(n))).reduce(Expr::and).unwrap();
     let chained = plan(table().filter(long));
     assert!(decode(&encode(&chained).unwrap()).is_ok(), "what stands side by side does not nest");
