@@ -151,7 +151,8 @@ async fn every_column_has_the_values_of_postgresql() {
                 "pg_catalog.pg_attribute" => "attnum > 0",
                 "pg_catalog.pg_trigger" => "NOT tgisinternal",
                 "pg_catalog.pg_type" => "ltrim(typname, '_') NOT IN ('kinds', 'sites', 'readings', 'named')",
-                // A process id can equal an OID of the schema.
+                // No row of these is about the schema, but a counter or a process id can equal one of its OIDs.
+                "pg_catalog.pg_stat_database" => "false",
                 _ if columns.split(' ').any(|column| column == "pid") => "false",
                 _ => "true",
             }
