@@ -179,7 +179,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
     ("planner/syntax/src/statements", &["alter_table", "columns"]),
-    ("planner/syntax/src/statements", &["returning", "update_delete"]),
     ("proto/src", &["catalog", "command", "job", "workspace"]),
     ("server/src", &["cli", "demo", "import"]),
 ];

@@ -24,22 +24,31 @@ mod expressions;
 mod functions_in_from;
 mod from;
 mod joins;
-mod merge_source;
 mod groups;
 mod ordering;
 mod select;
 mod set_operations;
+mod parts;
 mod ctes;
+mod locking;
 mod queries;
+mod targets;
+mod update_delete;
+mod insert;
+mod insert_values;
+mod merge;
+mod statements;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::Format;
+use meridian_proto::SqlType;
 use sqlparser::ast;
 
 pub use self::clause::Clause;
+use self::parts::StatementState;
 use self::scope::Level;
 use crate::Result;
 use crate::catalog::Catalog;
@@ -56,6 +65,15 @@ pub enum Parameter {
     Value(ScalarValue),
 }
 
+impl Parameter {
+    /// A parameter that clients send as this type. A string is as open as its value will be.
+    #[must_use]
+    pub fn declared(sql_type: &SqlType) -> Self {
+        let (declared, _) = Type::of_sql(sql_type);
+        if declared.is_string() || declared.composite().is_some() { Self::Open } else { Self::Typed(declared) }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Parameters {
     pub all: Vec<Parameter>,
@@ -68,14 +86,13 @@ pub struct Parameters {
 pub struct Purpose<'a> {
     /// The clause that the select list stands for.
     pub clause: Clause,
-    /// The columns to which the query's last values are assigned, from the position `first` on.
+    /// The columns to which the query's values are assigned.
     pub columns: &'a [Field],
-    pub first: usize,
 }
 
 impl Default for Purpose<'_> {
     fn default() -> Self {
-        Self { clause: Clause::Select, columns: &[], first: 0 }
+        Self { clause: Clause::Select, columns: &[] }
     }
 }
 
@@ -97,6 +114,8 @@ pub struct Binder<'a> {
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
     nesting: Nesting,
+    /// `None` unless a statement that writes or locks rows is bound.
+    statement: Option<StatementState<'a>>,
 }
 
 type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
@@ -112,7 +131,16 @@ struct Nesting {
 impl<'a> Binder<'a> {
     pub fn new(catalog: &'a dyn Catalog, format: &'a Format, parameters: &'a mut Parameters) -> Self {
         let (levels, views) = (Vec::new(), Views::new());
-        Self { catalog, format, parameters, levels, views, is_in_function: false, nesting: Nesting::default() }
+        Self {
+            catalog,
+            format,
+            parameters,
+            levels,
+            views,
+            is_in_function: false,
+            nesting: Nesting::default(),
+            statement: None,
+        }
     }
 
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {

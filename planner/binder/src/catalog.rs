@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table as TableDefinition;
+use meridian_proto::schema::Column;
 
 use crate::Result;
-use crate::registry::{Function, Kind};
+use crate::registry::{Function, Handle, Kind};
 use crate::tree::{Expr, Table};
 use crate::types::DomainType;
 use crate::types::{Field, Type};
@@ -27,6 +29,17 @@ pub trait Catalog {
 
     /// The type that a kernel returns for these arguments; `None` if it refuses them.
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type>;
+}
+
+/// The further questions of a statement that writes or locks rows.
+pub trait TargetCatalog {
+    /// The definition of a table whose rows may change.
+    fn target(&self, name: &Name) -> Result<Arc<TableDefinition>>;
+
+    /// The [`Table::handle`] for all stored columns of a target, which the statement's role must be allowed to read.
+    fn scan(&self, name: &Name, table: &Arc<TableDefinition>) -> Result<Handle>;
+
+    fn column(&self, column: &Column) -> Field;
 }
 
 pub enum Found<'a> {

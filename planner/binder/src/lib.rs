@@ -1,6 +1,7 @@
-//! Decides once what a query means: which column a name is, which type a value has, which function a call runs. The
-//! rules are PostgreSQL 15's. A syntax tree and a [`catalog::Catalog`] go in; a [`tree::Query`] comes out, with no name
-//! left to look up and no cast left to find. The crate knows no plan and no session.
+//! Decides once what a statement means: which column a name is, which type a value has, which function a call runs. The
+//! rules are PostgreSQL 15's. A syntax tree and a [`catalog::Catalog`] go in. A [`tree::Query`] or a
+//! [`statement::BoundStatement`] comes out, with no name left to look up and no cast left to find. The crate knows no
+//! plan and no session.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -9,6 +10,9 @@ pub mod casts;
 pub mod registry;
 pub mod tree;
 mod repeatable;
+pub mod output;
+pub mod statement;
+pub mod table_columns;
 pub mod catalog;
 mod overloads;
 pub mod binder;

@@ -16,6 +16,9 @@ use crate::deeper;
 use crate::registry::{Comparison, Function, Handle, Volatility};
 use crate::types::{Field, Type, Typmod};
 
+/// Most relations that the copies of one CTE add to a query. CTEs that each read the one before twice double a plan.
+pub const COPIED_RELATIONS_MAX: usize = 32;
+
 /// A SELECT. VALUES and set operations are its only relation, with their columns as its targets.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Query {
@@ -101,6 +104,11 @@ pub enum Source {
     WorkTable {
         up: usize,
         index: usize,
+    },
+    /// The rows of a part of a statement that writes. A CTE has its query here, which is copied unless it is stored.
+    Part {
+        index: usize,
+        query: Option<Arc<Query>>,
     },
     /// Calls whose rows stand side by side.
     Functions {

@@ -48,6 +48,11 @@ impl StatementCatalog {
     /// Finds a table for new rows.
     pub fn target_of_rows(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
         let table = self.target(name)?;
+        self.check_takes_rows(&table).map(|()| table)
+    }
+
+    /// Fails for a table whose partitioning is not committed.
+    pub fn check_takes_rows(&self, table: &Table) -> Result<(), SqlError> {
         if table.hypertable().is_some() && self.view.table(table.id).is_some_and(|stored| stored.hypertable().is_none())
         {
             let message = format!("table \"{}\" takes no rows until create_hypertable is committed", table.name);
@@ -57,7 +62,7 @@ impl StatementCatalog {
             let message = format!("table \"{}\" takes no rows until its new partitions are committed", table.name);
             return Err(SqlError::unsupported(message).with_hint("COMMIT first."));
         }
-        Ok(table)
+        Ok(())
     }
 
     /// Fails with 42P07 if a table or another object has the name.

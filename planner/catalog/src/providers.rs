@@ -50,9 +50,6 @@ impl Relations for StatementCatalog {
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        if let Some((_, rows)) = self.overlay.results.iter().rev().find(|(result, _)| result == name) {
-            return Some(Arc::clone(rows));
-        }
         if let Some(table) = system_table(self, schema, name).or_else(|| cluster_view(self, schema, name)) {
             return Some(table);
         }
@@ -70,14 +67,19 @@ impl Relations for StatementCatalog {
         }
     }
 
+    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+        StatementCatalog::target(self, name)
+    }
+
+    fn target_rows(&self, _name: &Name, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+        Some(self.stored_rows(table))
+    }
+
     /// Searches in the planner's order, views first: a view's schema decides whose privileges its query has.
     fn facts(&self, name: &Name) -> Facts {
         let within = |schema: &str| Facts { schema: Some(schema.to_owned()), ..Facts::default() };
         if let Some(view) = self.object(name).filter(|object| matches!(object.kind, ObjectKind::View(_))) {
             return within(&view.namespace);
-        }
-        if self.overlay.results.iter().any(|(result, _)| *result == name.name) {
-            return Facts::default();
         }
         if let Some(table) = self.resolve(name) {
             return Facts {

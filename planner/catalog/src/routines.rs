@@ -7,4 +7,3 @@ pub mod callee;
 mod dimension_calls;
 pub mod lookup;
 pub mod function;
-mod user_code;

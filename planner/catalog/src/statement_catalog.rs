@@ -54,8 +54,6 @@ pub struct Overlay {
     pub first_view: Option<Arc<CatalogView>>,
     /// Changes of jobs and of dimensions, made by functions.
     pub jobs: Vec<Command>,
-    /// Relations of the running statement by name, such as the rows for RETURNING.
-    pub results: Vec<(String, Arc<dyn TableProvider>)>,
     /// SQL schema of the session's temporary tables.
     pub temporary: Option<String>,
     /// The session that runs users' functions. Its type depends on this catalog, so it is not named here.
@@ -162,7 +160,6 @@ impl Overlay {
             && self.access.is_empty()
             && self.dropped_chunks.is_empty()
             && self.jobs.is_empty()
-            && self.results.is_empty()
             && self.node.is_none()
             && self.past.is_none()
     }
@@ -359,13 +356,6 @@ impl StatementCatalog {
         self.overlay
             .objects_of(&self.view)
             .find(|object| object.name == name && object.namespace == namespace && object.kind != ObjectKind::Schema)
-    }
-
-    /// The catalog with one more relation, which the statement has made for itself.
-    pub fn with_result(&self, name: &str, rows: Arc<dyn TableProvider>) -> Self {
-        let mut catalog = self.clone();
-        Arc::make_mut(&mut catalog.overlay).results.push((name.to_owned(), rows));
-        catalog
     }
 
     /// All stored columns of a table, hidden ones included.

@@ -85,6 +85,14 @@ impl Relations for GenericCatalog<'_> {
         Some(Arc::new(GenericTable { table, schema }))
     }
 
+    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+        self.catalog.target(name)
+    }
+
+    fn target_rows(&self, name: &Name, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+        self.find(name.schema.as_deref(), &name.name)
+    }
+
     fn facts(&self, name: &Name) -> Facts {
         self.catalog.facts(name)
     }

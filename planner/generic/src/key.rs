@@ -4,6 +4,7 @@ use arrow::array::Array;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::ByteaOutput;
 use meridian_planner_base::environment::Environment;
+use meridian_planner_binder::output::ColumnUse;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_syntax::fingerprint::Fingerprint;
@@ -18,11 +19,11 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 pub fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
-    // The text of a change's query does not tell which columns get its values.
-    let assignment = asked.change.map(|change| change.assignment);
-    key.extend(assignment.map_or([usize::MAX; 2], |of| [of.first, of.columns.len()]).map(usize::to_le_bytes).concat());
-    for column in assignment.into_iter().flat_map(|of| of.columns) {
-        push_text(&mut key, &format!("{:?} {:?}", column.sql_type, column.modifier));
+    // The target of an INSERT is not among the tables that its plan reads.
+    for usage in asked.change.into_iter().flat_map(|rows| &rows.uses) {
+        if let ColumnUse::Assigned(column) = usage {
+            push_text(&mut key, &format!("{:?} {:?}", column.of, column.typmod));
+        }
     }
     for (index, parameter) in asked.parameters.iter().enumerate() {
         if !shape.is_generic_parameter(index) {

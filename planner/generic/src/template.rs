@@ -14,17 +14,19 @@ use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
-use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::trees::parse_client_query;
+use meridian_planner_syntax::trees::parse_client_statement;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
@@ -46,17 +48,10 @@ pub struct Asked<'a> {
     pub environment: &'a Arc<Environment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
-    /// `None` for a query of a client.
-    pub change: Option<OfChange<'a>>,
+    /// The cacheable query of a statement that writes; `None` for a query of a client.
+    pub change: Option<&'a OutputQuery>,
     /// Whether a row whose key is named may be read by the short way, which EXPLAIN cannot show.
     pub takes_short_way: bool,
-}
-
-/// The query of an INSERT, UPDATE or DELETE, which was printed for its fingerprint.
-#[derive(Clone, Copy)]
-pub struct OfChange<'a> {
-    pub tree: &'a ast::Query,
-    pub assignment: Assignment<'a>,
 }
 
 /// The constants and parameters of a text that become plan parameters.
@@ -111,10 +106,7 @@ impl Template {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
     pub fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let tree = parse_client_query(asked.fingerprint.text())?;
-        if asked.change.is_some_and(|change| *change.tree != *tree) {
-            return Err(not_kept("a text that reads differently"));
-        }
+        let tree = parse_client_statement(asked.fingerprint.text())?;
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
@@ -238,7 +230,7 @@ enum Attempt {
     Unfit(BTreeSet<usize>),
 }
 
-fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
+fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
     let mut tree = tree.clone();
     let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, held)
         .ok_or_else(|| not_kept("constants that are not found again"))?;
@@ -249,8 +241,13 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     check_clock_words(asked, &shape)?;
     let catalog = GenericCatalog::new(asked.catalog);
     let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
-    let assignment = asked.change.map_or_else(Assignment::default, |change| change.assignment);
-    let (planned, generic_plan) = (planning.assigned(&tree, assignment), generic.finish());
+    let planned = match &tree {
+        ast::Statement::Query(query) if asked.change.is_none() => planning.query(query),
+        write => planning.bind_statement(write).and_then(|bound| {
+            planning.output(bound.cacheable_query().ok_or_else(|| not_kept("stored rows"))?, &StoredRows::default())
+        }),
+    };
+    let generic_plan = generic.finish();
     if !generic_plan.unfit.is_empty() {
         return Ok(Attempt::Unfit(generic_plan.unfit));
     }

@@ -23,7 +23,6 @@ use meridian_planner_base::typed_values::without_type;
 use meridian_planner_binder::binder::Parameter;
 use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::fingerprint::Fingerprint;
-use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::WalkMut;
@@ -174,7 +173,7 @@ impl<'a> GenericPlanBuilder<'a> {
     /// Replaces constants in `query` by placeholders. `fingerprint` is the query's text; `held` are constants that stay
     /// part of the plan. `None` if the tree and the text disagree about the constants.
     pub fn lift(
-        query: &mut ast::Query,
+        query: &mut (impl ast::Visit + ast::VisitMut),
         fingerprint: &Fingerprint,
         parameters: &'a [ScalarValue],
         held: &BTreeSet<usize>,
@@ -346,14 +345,28 @@ impl VisitorMut for Lift<'_> {
         for condition in conditions {
             self.condition(condition)?;
         }
-        for item in &mut select.projection {
-            if let ast::SelectItem::ExprWithAlias { expr, alias } = item
-                && is_added(&alias.value)
-            {
-                self.assigned(expr)?;
-            }
-        }
         ControlFlow::Continue(())
+    }
+
+    fn pre_visit_statement(&mut self, statement: &mut ast::Statement) -> ControlFlow<()> {
+        let (assignments, condition) = match statement {
+            ast::Statement::Update(update) => (update.assignments.as_mut_slice(), &mut update.selection),
+            ast::Statement::Delete(delete) => (Default::default(), &mut delete.selection),
+            ast::Statement::Insert(ast::Insert { on: Some(ast::OnInsert::OnConflict(conflict)), .. }) => {
+                let ast::OnConflictAction::DoUpdate(update) = &mut conflict.action else {
+                    return ControlFlow::Continue(());
+                };
+                (update.assignments.as_mut_slice(), &mut update.selection)
+            }
+            _ => return ControlFlow::Continue(()),
+        };
+        condition.iter_mut().try_for_each(|condition| self.condition(condition))?;
+        assignments.iter_mut().try_for_each(|assignment| match (&assignment.target, &mut assignment.value) {
+            (ast::AssignmentTarget::Tuple(_), ast::Expr::Tuple(values)) => {
+                values.iter_mut().try_for_each(|value| self.assigned(value))
+            }
+            (_, value) => self.assigned(value),
+        })
     }
 }
 

@@ -29,6 +29,7 @@ mod from;
 mod limits;
 mod select;
 mod outputs;
+mod writes;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub(crate) use self::kernels::derive;
 pub(crate) use self::value::Value;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::relations::Relations;
+use crate::spool::StoredRows;
 
 /// Longest name that a column keeps above its operator. DataFusion names a key of a group after its whole expression.
 const NAME_BYTES_MAX: usize = 128;
@@ -69,6 +71,7 @@ pub(crate) struct Statement<'a> {
 
 pub(crate) struct Lowering<'a> {
     statement: Statement<'a>,
+    pub stored: StoredRows,
     /// The catalogs of the views around the expression at hand, the innermost last.
     owners: Vec<Box<dyn Relations>>,
     /// One frame for each level of the bound tree, the innermost last.
@@ -95,6 +98,8 @@ struct Frame {
     /// The depth at which these values are columns of the input. Deeper subqueries see them as outer columns.
     depth: usize,
     relations: HashMap<usize, Vec<Value>>,
+    /// The plan of the rows that the caller gives, whose columns are in `relations` from the start.
+    given: Option<LogicalPlan>,
     /// Expressions that an operator below has computed: keys of groups, and filled gaps.
     computed: Vec<(tree::Expr, Value)>,
     /// For each key of grouping sets, whether a row's set lacks it.
@@ -117,6 +122,7 @@ impl<'a> Lowering<'a> {
     pub(crate) fn new(statement: Statement<'a>) -> Self {
         Self {
             statement,
+            stored: StoredRows::default(),
             owners: Vec::new(),
             frames: Vec::new(),
             depth: 0,

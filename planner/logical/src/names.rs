@@ -6,18 +6,18 @@ use std::sync::Arc;
 use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::catalog::{Catalog, Found, View};
-use meridian_planner_binder::registry::{Function, Kind};
+use meridian_planner_binder::catalog::{Catalog, Found, TargetCatalog, View};
+use meridian_planner_binder::registry::{Function, Handle, Kind};
 use meridian_planner_binder::tree::{Expr, Table};
 use meridian_planner_binder::types::DomainType;
 use meridian_planner_binder::types::{Enums, Field, Record, Type};
 use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::modifier::DOMAIN_KEY;
+use meridian_proto::schema::Column;
 
 use crate::lower::{Statement, derive};
-use crate::relations::NAME_KEY;
 use crate::relations::{Facts, Relations};
-use crate::spool::SpooledRows;
 
 pub(crate) struct Names<'a> {
     statement: Statement<'a>,
@@ -58,14 +58,7 @@ impl<'a> Names<'a> {
             return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), is_barrier, catalog }));
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
-        let column = |field: &FieldRef| {
-            let name = field.metadata().get(NAME_KEY).unwrap_or(field.name()).clone();
-            Field { name, ..self.field(field) }
-        };
-        let columns = match provider.downcast_ref::<SpooledRows>() {
-            Some(rows) => rows.columns.clone(),
-            None => provider.schema().fields().iter().map(column).collect(),
-        };
+        let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
         let domain_of = |field: &FieldRef| field.metadata().get(DOMAIN_KEY)?.parse().ok();
         let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);
@@ -110,5 +103,20 @@ impl Catalog for Names<'_> {
 
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type> {
         derive(self.statement, kernel, kind, arguments)
+    }
+}
+
+impl TargetCatalog for Names<'_> {
+    fn target(&self, name: &Name) -> Result<Arc<TableDefinition>, SqlError> {
+        self.relations().target(name)
+    }
+
+    fn scan(&self, name: &Name, table: &Arc<TableDefinition>) -> Result<Handle, SqlError> {
+        self.relations().may_read(name.schema.as_deref(), &name.name)?;
+        Ok(Arc::new(self.relations().target_rows(name, table).ok_or_else(|| name.not_found())?))
+    }
+
+    fn column(&self, column: &Column) -> Field {
+        self.field(&column.field())
     }
 }

@@ -9,7 +9,7 @@ use meridian_planner_syntax::walk::visit_expressions;
 use sqlparser::ast::{self, Expr, Value, ValueWithSpan};
 
 /// The number of uses of each parameter in a query.
-pub(crate) fn parameter_uses(query: &ast::Query) -> BTreeMap<usize, usize> {
+pub(crate) fn parameter_uses(query: &impl ast::Visit) -> BTreeMap<usize, usize> {
     let mut uses = BTreeMap::new();
     let _: ControlFlow<()> = visit_expressions(query, |expr| {
         if let Some(number) = parameter(expr) {
@@ -42,7 +42,7 @@ pub fn catalog_parameters(query: &Query) -> Vec<(usize, CatalogType)> {
         ControlFlow::Continue(())
     });
     if !found.is_empty() {
-        let uses = parameter_uses(tree);
+        let uses = parameter_uses(tree.as_ref());
         found.retain(|(index, _)| uses.get(&(index + 1)) == Some(&1));
     }
     found

@@ -14,6 +14,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
+use meridian_planner_binder::catalog::TargetCatalog;
 use meridian_planner_binder::registry::{self, Implementation};
 use meridian_planner_binder::tree::{Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Domains;
@@ -64,17 +65,16 @@ pub struct Computed {
     pub column: OutputColumn,
 }
 
-/// The clause that values stand in, and the columns to which they are assigned from the position `first` on.
+/// The clause that values stand in, and the columns to which they are assigned.
 #[derive(Clone, Copy, Default)]
 pub struct Assignment<'a> {
     pub clause: Clause,
     pub columns: &'a [&'a Column],
-    pub first: usize,
 }
 
 impl<'a> Assignment<'a> {
     pub fn to(clause: Clause, columns: &'a [&'a Column]) -> Self {
-        Self { clause, columns, first: 0 }
+        Self { clause, columns }
     }
 }
 
@@ -99,10 +99,7 @@ impl<'a> Planning<'a> {
     /// For a statement that is only described. A parameter that is declared a text is as open as its value will be.
     #[must_use]
     pub fn with_types(self, known: &[Option<SqlType>]) -> Self {
-        let parameter = |known: &Option<SqlType>| match known.as_ref().map(|of| Type::of_sql(of).0) {
-            Some(of) if !of.is_string() && of.composite().is_none() => Parameter::Typed(of),
-            _ => Parameter::Open,
-        };
+        let parameter = |known: &Option<SqlType>| known.as_ref().map_or(Parameter::Open, Parameter::declared);
         self.with(known.iter().map(parameter).collect(), true)
     }
 
@@ -141,21 +138,28 @@ impl<'a> Planning<'a> {
         self.parameters.lock().unwrap_or_else(PoisonError::into_inner).all.iter().map(known).collect()
     }
 
-    fn statement(&self) -> Statement<'_> {
+    pub(crate) fn statement(&self) -> Statement<'_> {
         let Self { base, ref environment, relations, generic, is_described, .. } = *self;
         Statement { base, environment, relations, generic, is_described }
     }
 
-    /// Runs the binder. If that has given a parameter its type, it runs again for the uses before the deciding one.
     pub(crate) fn bound(&self, bind: impl Fn(Binder<'_>) -> Result<Query, SqlError>) -> Result<Query, SqlError> {
+        self.run_binder(|binder, _| bind(binder))
+    }
+
+    /// Runs the binder. If that has given a parameter its type, it runs again for the uses before the deciding one.
+    pub(crate) fn run_binder<T>(
+        &self,
+        bind: impl for<'b> Fn(Binder<'b>, &'b dyn TargetCatalog) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
         let names = Names::new(self.statement());
         let mut parameters = self.parameters.lock().unwrap_or_else(PoisonError::into_inner);
         let before = parameters.may_grow.then(|| parameters.all.clone());
-        let query = bind(Binder::new(&names, &self.environment.format, &mut parameters))?;
+        let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
         if before.is_none_or(|before| before == parameters.all) {
-            return Ok(query);
+            return Ok(bound);
         }
-        bind(Binder::new(&names, &self.environment.format, &mut parameters))
+        bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)
     }
 
     /// Resolves a query without planning it.
@@ -170,15 +174,8 @@ impl<'a> Planning<'a> {
     /// Plans a query whose values are converted to the types of a table's columns.
     pub fn assigned(&self, query: &ast::Query, assignment: Assignment<'_>) -> Result<Planned, SqlError> {
         let columns = self.fields_of(assignment);
-        let purpose = Purpose { clause: assignment.clause, columns: &columns, first: assignment.first };
+        let purpose = Purpose { clause: assignment.clause, columns: &columns };
         interruptible(|| self.lowered(&self.bound(|binder| binder.bind_query(query, purpose))?, purpose))
-    }
-
-    /// Plans one row of values, which may have subqueries.
-    pub fn row(&self, values: &[&ast::Expr], assignment: Assignment<'_>) -> Result<Planned, SqlError> {
-        let columns = self.fields_of(assignment);
-        let purpose = Purpose { clause: assignment.clause, columns: &columns, first: assignment.first };
-        interruptible(|| self.lowered(&self.bound(|binder| binder.bind_values(values, &[], purpose))?, purpose))
     }
 
     pub(crate) fn fields_of(&self, assignment: Assignment<'_>) -> Vec<Field> {
@@ -192,16 +189,7 @@ impl<'a> Planning<'a> {
         self.analyzed(plan, columns, &lowering)
     }
 
-    /// The optimized plan of a bound query whose rows become [`crate::spool::SpooledRows`].
-    pub fn for_spool(&self, query: &Query) -> Result<LogicalPlan, SqlError> {
-        self.optimize(interruptible(|| {
-            let mut lowering = Lowering::new(self.statement());
-            let plan = lowering.intermediate(query)?;
-            self.analyzed(plan, Vec::new(), &lowering)
-        })?)
-    }
-
-    fn analyzed(
+    pub(crate) fn analyzed(
         &self,
         mut plan: LogicalPlan,
         columns: Vec<OutputColumn>,
@@ -240,7 +228,7 @@ impl<'a> Planning<'a> {
             }
         }
         let columns = self.fields_of(to);
-        let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
+        let purpose = Purpose { clause: to.clause, columns: &columns };
         interruptible(|| {
             let query = self.bound(|binder| binder.bind_values(&[value], &rows, purpose))?;
             // A generated column is immutable.
@@ -273,7 +261,7 @@ impl<'a> Planning<'a> {
 
 /// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY. With an ORDER BY,
 /// sets in the select list would be computed after DISTINCT ON, so such a query stays as it is.
-fn with_order_of_keys(query: &Query) -> Option<Query> {
+pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
     let Some(Distinct::On(keys)) = query.distinct.as_ref().filter(|_| query.order.is_empty() && query.sets.is_empty())
     else {
         return None;

@@ -9,12 +9,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Function, Handle};
 use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::name::Name;
+use meridian_proto::catalog::Table;
 use meridian_proto::object::View;
 
 use crate::functions::identifiers::Objects;
-
-/// Key of a field's metadata for the name of its column, where that is not unique. DataFusion needs unique names.
-pub const NAME_KEY: &str = "meridian.name";
 
 /// Looks up tables and functions for a statement.
 pub trait Relations: Send + Sync {
@@ -25,6 +23,12 @@ pub trait Relations: Send + Sync {
     fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
+
+    /// The definition of a table whose rows may change.
+    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError>;
+
+    /// The rows of a target, with the columns that the transaction has dropped.
+    fn target_rows(&self, name: &Name, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>>;
 
     /// The facts about a table or a view that exists.
     fn facts(&self, name: &Name) -> Facts;
@@ -53,7 +57,6 @@ pub trait Relations: Send + Sync {
 
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// The relation's schema; `None` for rows that the statement itself supplies.
     pub schema: Option<String>,
     /// Positions of the primary key's columns.
     pub key: Vec<usize>,

@@ -1,12 +1,13 @@
 //! Rows that a statement computes once and reads in several plans. They lie in the buffer of a materialized CTE, which
 //! counts against the memory pool and spills to disk.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
-use arrow::datatypes::{Schema, SchemaRef};
-use datafusion::catalog::{Session, TableProvider};
+use arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use datafusion::catalog::{MemTable, Session, TableProvider};
 use datafusion::common::stats::Precision;
 use datafusion::common::{Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -23,33 +24,54 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::RowStream;
-use meridian_planner_binder::types::Field;
+use meridian_planner_syntax::output_names::shown;
 
 /// Id of every spool's buffer. Its scans are bound from the start, so no plan looks the id up.
 const BUFFER_ID: u64 = u64::MAX;
 const NAME: &str = "stored rows";
 
+/// The rows that the earlier plans of a statement have left for a later one.
+#[derive(Clone, Default)]
+pub struct StoredRows {
+    /// The results of the statement's parts, by index.
+    pub parts: BTreeMap<usize, Arc<dyn TableProvider>>,
+    /// The rows that a query reads in place of FROM.
+    pub input: Option<Arc<dyn TableProvider>>,
+}
+
+impl StoredRows {
+    #[must_use]
+    pub fn with_input(&self, input: Arc<dyn TableProvider>) -> Self {
+        Self { parts: self.parts.clone(), input: Some(input) }
+    }
+}
+
+/// A relation for rows that are in memory already.
+pub fn in_memory(rows: &RecordBatch) -> Result<Arc<dyn TableProvider>> {
+    let schema = numbered_fields(rows.schema_ref().fields());
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    let rows = RecordBatch::try_new_with_options(Arc::clone(&schema), rows.columns().to_vec(), &options)?;
+    Ok(Arc::new(MemTable::try_new(schema, vec![vec![rows]])?))
+}
+
+/// Gives fields distinct names. Those that one plan has made up could come up again in the next.
+pub fn numbered_fields(fields: &[FieldRef]) -> SchemaRef {
+    let renamed = fields.iter().enumerate().map(|(position, field)| {
+        field.as_ref().clone().with_name(format!("{}_{position}", shown(field.name()))).with_nullable(true)
+    });
+    Arc::new(Schema::new(renamed.collect::<Vec<_>>()))
+}
+
 #[derive(Debug)]
 pub struct SpooledRows {
-    /// The columns as the binder knows them. Arrow's fields cannot tell all types, such as those of records.
-    pub(crate) columns: Vec<Field>,
     schema: SchemaRef,
     scan: Arc<dyn ExecutionPlan>,
 }
 
 impl SpooledRows {
     /// Reads a stream to its end. Scans return the rows in the stream's order.
-    pub async fn store(
-        rows: RowStream,
-        schema: &Schema,
-        columns: Vec<Field>,
-        context: Arc<TaskContext>,
-    ) -> Result<Self> {
-        // The names that one plan has made up could come up again in the next.
-        let fields = schema.fields().iter().zip(&columns).enumerate().map(|(position, (field, column))| {
-            field.as_ref().clone().with_name(format!("{}_{position}", column.name)).with_nullable(true)
-        });
-        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    pub async fn store(rows: RowStream, schema: &Schema, context: Arc<TaskContext>) -> Result<Self> {
+        let schema = numbered_fields(schema.fields());
         let input = Arc::new(SpoolInput { schema: Arc::clone(&schema), rows: Mutex::new(Some(rows)) });
         let body = StreamingTableExec::try_new(Arc::clone(&schema), vec![input], None, [], false, None)?;
         let buffer = Arc::new(MaterializedCteBuffer::new(BUFFER_ID, NAME));
@@ -63,7 +85,7 @@ impl SpooledRows {
             row_count += batch.num_rows();
         }
         let statistics = Statistics::new_unknown(&schema).with_num_rows(Precision::Inexact(row_count));
-        Ok(Self { columns, schema, scan: Arc::new(scan.with_body_statistics(Arc::new(statistics))) })
+        Ok(Self { schema, scan: Arc::new(scan.with_body_statistics(Arc::new(statistics))) })
     }
 
     fn plan_scan(

@@ -57,7 +57,7 @@ impl Planning<'_> {
         let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
         let row =
             |name: &str| Given { name: name.to_owned(), columns: self.fields_of(Assignment::to(Clause::Check, &all)) };
-        let (rows, purpose) = (["old", "new"].map(row), Purpose { clause: Clause::Check, columns: &[], first: 0 });
+        let (rows, purpose) = (["old", "new"].map(row), Purpose { clause: Clause::Check, columns: &[] });
         let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
         replace_literals(text, &time_constants(&query))
     }
@@ -67,7 +67,7 @@ impl Planning<'_> {
         let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
         let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
         let columns = self.fields_of(to);
-        let purpose = Purpose { clause: to.clause, columns: &columns, first: 0 };
+        let purpose = Purpose { clause: to.clause, columns: &columns };
         interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))
     }
 

@@ -31,11 +31,11 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         match statement {
             Statement::Query(query) => self.select(query, parameters, cancel).await,
-            Statement::LockingQuery(query) => self.select_locked(query, parameters, cancel).await,
-            Statement::Insert(insert) => Box::pin(self.insert(insert, parameters, cancel)).await,
-            Statement::Change(change) => Box::pin(self.change(change, parameters, cancel)).await,
-            Statement::Merge(merge) => Box::pin(self.merge(merge, parameters, cancel)).await,
-            Statement::Steps(steps) => Box::pin(self.run_steps(steps, None, parameters, cancel)).await,
+            Statement::LockingQuery(_)
+            | Statement::Insert(_)
+            | Statement::Change(_)
+            | Statement::Merge(_)
+            | Statement::Steps(_) => Box::pin(self.write(statement, parameters, cancel)).await,
             Statement::Truncate { names, only, cascade, restarts } => {
                 Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
             }
@@ -196,10 +196,6 @@ impl Session {
                 let (parameters, columns) = self.describe_prepared(query, known).await?;
                 (parameters, Some(columns))
             }
-            Statement::LockingQuery(query) => {
-                let (parameters, columns) = self.describe_query(&query.shown, known).await?;
-                (parameters, Some(columns))
-            }
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
             Statement::Call(query) => {
                 let arguments = called_procedure(query, &[REFRESH, REFRESH_POLICY]).map(|(_, arguments)| arguments);
@@ -208,16 +204,13 @@ impl Session {
             Statement::Code(code) => {
                 self.describing(|session, catalog| session.describe_code(catalog, code, known)).await?
             }
-            Statement::Insert(insert) => {
-                self.describing(|session, catalog| session.describe_insert(catalog, insert, &[], known)).await?
+            Statement::LockingQuery(_)
+            | Statement::Insert(_)
+            | Statement::Change(_)
+            | Statement::Merge(_)
+            | Statement::Steps(_) => {
+                self.describing(|session, catalog| session.describe_write(catalog, statement, known)).await?
             }
-            Statement::Change(change) => {
-                self.describing(|session, catalog| session.describe_change(catalog, change, known)).await?
-            }
-            Statement::Merge(merge) => {
-                self.describing(|session, catalog| session.describe_merge(catalog, merge, known)).await?
-            }
-            Statement::Steps(steps) => Box::pin(self.describe_steps(steps, known)).await?,
             Statement::Explain { options, statement } => {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
                 (parameters, Some(vec![plan_column(*options)]))
@@ -242,15 +235,6 @@ impl Session {
             Statement::Refused(error) => return Err(error.clone()),
             _ => (plain, None),
         })
-    }
-}
-
-/// Adds the parameter types of one part of a statement to the known ones. A part calls the parameters of other parts
-/// texts, so texts stay open.
-pub(crate) fn learn_all(known: &mut Vec<Option<SqlType>>, found: Vec<SqlType>) {
-    known.resize(known.len().max(found.len()), None);
-    for (known, found) in known.iter_mut().zip(found).filter(|(_, found)| *found != SqlType::Text) {
-        known.get_or_insert(found);
     }
 }
 

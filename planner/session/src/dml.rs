@@ -2,8 +2,8 @@
 
 pub(crate) mod copy_condition;
 mod checks;
+pub(crate) mod write_context;
 mod returning;
-mod kept;
 pub(crate) mod update_delete;
 pub(crate) mod rows;
 pub(crate) mod constraint_checker;
@@ -14,9 +14,9 @@ pub(crate) mod bound_rows;
 pub(crate) mod insert_run;
 pub(crate) mod insert_batch;
 mod locking;
-mod decisions;
 mod merge;
 mod writable_ctes;
+mod write_statement;
 pub(crate) mod copy;
 pub(crate) mod copy_points;
 mod truncate;

@@ -20,7 +20,7 @@ use meridian_planner_generic::key::{key_of_types, key_of_values};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-pub(crate) use meridian_planner_generic::template::{Asked, OfChange, Shape, Tables, Template, has_join};
+pub(crate) use meridian_planner_generic::template::{Asked, Shape, Tables, Template, has_join};
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;

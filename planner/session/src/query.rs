@@ -36,7 +36,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::dispatch::{learn_all, or_texts};
+use crate::dispatch::or_texts;
 use crate::plan_cache::has_join;
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::session::Session;
@@ -55,7 +55,7 @@ pub(crate) struct PlannedQuery {
 
 impl Session {
     pub(crate) fn environment(&self) -> Arc<Environment> {
-        let statement_us = self.code.parts().map_or_else(clock_us, |parts| parts.started_us);
+        let statement_us = clock_us();
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.settings().format(Some(transaction_us)));
         Arc::new(Environment {
@@ -85,7 +85,6 @@ impl Session {
         let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay().clone());
         overlay.follow_intervals(&view);
         overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
-        overlay.results.clone_from(&self.results);
         overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
         overlay.past = self.past().map(|past| Past { runs_as: self.role_name(), ..past.clone() });
         let path = self.settings().text("search_path").to_owned();
@@ -437,16 +436,22 @@ pub(crate) fn analyse(
     Ok((or_texts(known), traced_columns(&planned.plan, planned.columns)))
 }
 
-/// Adds the types that the binder has given to parameters, as clients send them. Texts may still get another.
+/// Adds the types that the binder has given to parameters, as clients send them.
 pub(crate) fn learn_of(planning: &Planning, known: &mut Vec<Option<SqlType>>) {
     let sent_as = |of: Option<Type>| match of {
         // Values of char(n) lose their padding when they are read. No length may refuse one.
         Some(of) if *of.innermost() == Type::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
         of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
     };
-    learn_all(known, planning.parameter_types().into_iter().map(sent_as).collect());
+    let found = planning.parameter_types();
+    known.resize(known.len().max(found.len()), None);
+    for (known, found) in known.iter_mut().zip(found) {
+        known.get_or_insert_with(|| sent_as(found));
+    }
 }
 
-pub(crate) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {
-    parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect()
+/// Gives a type to a parameter that has none. `number` counts from 1.
+pub(crate) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
+    known.resize(known.len().max(number), None);
+    known[number - 1].get_or_insert_with(|| sql_type.clone());
 }

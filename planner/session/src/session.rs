@@ -9,7 +9,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use datafusion::catalog::TableProvider;
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
@@ -82,8 +81,6 @@ pub struct Session {
     pub(crate) copy: Option<CopyState>,
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
     pub(crate) named: NamedTables,
-    /// Results of the running statement's steps.
-    pub(crate) results: Vec<(String, Arc<dyn TableProvider>)>,
     pub(crate) temporary: Option<Temporary>,
     /// Whether a workspace of the session was taken, after which it runs no statement.
     pub(crate) is_abandoned: bool,
@@ -144,7 +141,7 @@ impl Session {
             named: NamedTables::default(),
             temporary: None,
             is_abandoned: false,
-            results: Vec::new(),
+
             cursors: Cursors::default(),
             watched: Watched::default(),
             privileged_reads: Arc::default(),

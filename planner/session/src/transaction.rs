@@ -71,7 +71,6 @@ impl Session {
     pub fn on_error(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.copy = None;
-            self.results.clear();
             self.code.reset();
             if let Some(open) = &mut self.transaction {
                 open.drop_statement();

@@ -8,7 +8,6 @@ use sqlparser::ast::{
 
 use crate::output_names::HIDDEN;
 use crate::statements::hypertable::{argument_expr, argument_name};
-use crate::statements::update_delete::numbered_items;
 
 /// Procedures that write rows, and so are run by the session instead of a plan.
 pub const REFRESH: &str = "refresh_continuous_aggregate";
@@ -125,7 +124,7 @@ pub fn called_procedure(call: &ast::Query, names: &[&'static str]) -> Option<(&'
         }
         _ => by_position(&list.args, &["job_id", "config"], &[])?,
     };
-    select.projection = numbered_items(arguments.iter());
+    select.projection = arguments.iter().cloned().map(ast::SelectItem::UnnamedExpr).collect();
     Some((name, query))
 }
 

@@ -14,6 +14,9 @@ const CONSTANTS_MAX: usize = 500;
 const TEXT: u8 = 1;
 const NUMBER: u8 = 2;
 
+/// First character of the shape of a write.
+const WRITE: u8 = 3;
+
 #[derive(Debug)]
 pub struct Fingerprint {
     text: Box<str>,
@@ -32,14 +35,25 @@ pub struct Constant {
 impl Fingerprint {
     /// Splits a text; `None` if it is not a query or has no shape.
     pub fn of(text: &str) -> Option<Self> {
+        Self::scan(text, false)
+    }
+
+    /// Splits the text of a statement that writes. No shape of [`Self::of`] equals its shape, though both may begin
+    /// with WITH.
+    pub(crate) fn of_write(text: &str) -> Option<Self> {
+        Self::scan(text, true)
+    }
+
+    fn scan(text: &str, is_write: bool) -> Option<Self> {
         if text.len() > BYTES_MAX {
             return None;
         }
         let (shape, constants) = (String::new(), Vec::new());
-        let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_query: false };
+        let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_accepted: is_write };
+        scanner.shape.extend(is_write.then_some(char::from(WRITE)));
         scanner.run()?;
-        let Scanner { end, shape, constants, is_query, .. } = scanner;
-        is_query.then(|| Self { text: text[..end].into(), shape: shape.into(), constants })
+        let Scanner { end, shape, constants, is_accepted, .. } = scanner;
+        is_accepted.then(|| Self { text: text[..end].into(), shape: shape.into(), constants })
     }
 
     pub fn text(&self) -> &str {
@@ -81,8 +95,8 @@ struct Scanner<'a> {
     end: usize,
     shape: String,
     constants: Vec<Constant>,
-    /// Whether the first word was read. Only SELECT and WITH are accepted as first words.
-    is_query: bool,
+    /// Whether the text is known to be a write, or its first word was SELECT or WITH.
+    is_accepted: bool,
 }
 
 impl Scanner<'_> {
@@ -259,10 +273,10 @@ impl Scanner<'_> {
         if rest.get(length) == Some(&b'$') {
             return None;
         }
-        if !self.is_query {
+        if !self.is_accepted {
             let word = &rest[..length];
-            self.is_query = word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"with");
-            if !self.is_query {
+            self.is_accepted = word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"with");
+            if !self.is_accepted {
                 return None;
             }
             self.shape.reserve(self.text.len());

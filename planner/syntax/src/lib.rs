@@ -11,6 +11,7 @@ mod ambiguous_words;
 mod dialect;
 pub mod spellings;
 pub mod query_spellings;
+mod write_spellings;
 mod unbuilt;
 pub mod fingerprint;
 pub mod name;

@@ -38,7 +38,7 @@ use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::offset_of;
-use crate::tokens::{Cursor, slice, split, syntax_error, tokenize};
+use crate::tokens::{Cursor, TextPosition, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
 
@@ -49,7 +49,12 @@ pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
             return Ok(vec![insert]);
         }
         let pieces = split(tokenize(text)?);
-        pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
+        let mut start = TextPosition::START;
+        let statements = pieces.iter().map(|tokens| {
+            start = tokens.first().map_or(start, |first| start.advanced(text, first.span.start));
+            parse_tokens(text, tokens, start)
+        });
+        statements.collect()
     })
 }
 
@@ -87,9 +92,9 @@ fn is_dumped_rule(cursor: &Cursor) -> bool {
     cursor.is_word_at(1, "rule") && names.iter().any(|name| cursor.is_word_at(place, name))
 }
 
-fn parse_tokens(text: &str, tokens: &[TokenWithSpan]) -> Result<Statement, SqlError> {
+fn parse_tokens(text: &str, tokens: &[TokenWithSpan], start: TextPosition) -> Result<Statement, SqlError> {
     checkpoint();
-    refused(parse_statement(&mut Cursor::new(text, &tuning::without_index_tablespaces(tokens))))
+    refused(parse_statement(&mut Cursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start)))
 }
 
 fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -228,17 +233,13 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         ));
     }
     if writes::writes_or_locks(&query) {
-        return writes::with_steps(ast::Statement::Query(query));
+        return writes::classify(ast::Statement::Query(query), cursor);
     }
     // A query with a cached plan is not parsed, so nothing would refuse this one in another database.
     if !written_databases(&*query, cursor.rest()).is_empty() {
         return Ok(Statement::Query(Query::of_tree(query.into())));
     }
-    let text = match cursor.rest() {
-        [first, .., last] => slice(cursor.text, first, last),
-        _ => "",
-    };
-    Ok(Statement::Query(Query::read(text, query.into())))
+    Ok(Statement::Query(Query::read(cursor.rest_text(), query.into())))
 }
 
 /// Plans `CALL f(...)` as `SELECT f(...)`.
@@ -596,8 +597,10 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             let types = declared.iter().map(parameter_type).collect::<Result<_, _>>()?;
             cursor.expect_word("as")?;
             let statement = Box::new(match with_user_types(cursor, &declared) {
-                Some(text) => parse_tokens(&text, &tokenize(&text)?).map_err(SqlError::without_place)?,
-                None => parse_tokens(cursor.text, cursor.rest())?,
+                Some(text) => {
+                    parse_tokens(&text, &tokenize(&text)?, TextPosition::START).map_err(SqlError::without_place)?
+                }
+                None => parse_tokens(cursor.text, cursor.rest(), TextPosition::START)?,
             });
             match *statement {
                 Statement::Query(_)
@@ -684,7 +687,6 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         | Statement::Merge(_)
         | Statement::Execute { .. }
         | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
-        Statement::Steps(ref steps) if steps.steps.is_empty() => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }
@@ -711,8 +713,8 @@ mod tests {
     use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
 
     use super::*;
-    use crate::statement::InsertSource;
     use crate::statements::explain::ExplainFormat;
+    use crate::statements::insert::InsertSource;
     use crate::trees::parse_expression;
 
     fn one(sql: &str) -> Statement {
@@ -815,11 +817,11 @@ mod tests {
     #[test]
     fn values_keep_their_defaults() {
         let Statement::Insert(insert) = one("INSERT INTO s.t (a, \"B\") VALUES (1, DEFAULT)") else { panic!() };
-        assert_eq!(insert.columns, ["a", "B"]);
-        let InsertSource::Values(rows) = &insert.source else { panic!() };
+        assert!(insert.columns.listed.iter().map(|column| &column.name).eq(["a", "B"]));
+        let InsertSource::Values(rows, _) = &insert.source else { panic!() };
         assert!(rows.expression(0, 0).unwrap().is_some() && rows.expression(0, 1).unwrap().is_none());
         assert!(matches!(one("INSERT INTO t DEFAULT VALUES"),
-            Statement::Insert(insert) if matches!(&insert.source, InsertSource::Values(rows) if rows.width == 0)));
+            Statement::Insert(insert) if matches!(&insert.source, InsertSource::Values(rows, _) if rows.width == 0)));
     }
 
     #[test]

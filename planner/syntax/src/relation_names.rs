@@ -10,7 +10,6 @@ use sqlparser::ast::{self, Ident, ObjectName, TableFactor, VisitorMut};
 use crate::name::{Name, identifier, object_name};
 use crate::query_spellings::Exclusion;
 use crate::spellings::is_only;
-use crate::statements::update_delete::select;
 use crate::trees::parse_query_text;
 use crate::walk::WalkMut;
 
@@ -63,7 +62,10 @@ impl Mapping<'_> {
         let Some(replacement) = (self.replace)(&name) else { return Ok(()) };
         let alias = alias.as_ref().map_or_else(|| quote_identifier(&name.name), ToString::to_string);
         let text = format!("SELECT 1 FROM {replacement} {alias}");
-        select(&text, None, |select| *factor = select.from.remove(0).relation).map(drop)
+        if let Some(select) = parse_query_text(&text)?.body.as_select() {
+            factor.clone_from(&select.from[0].relation);
+        }
+        Ok(())
     }
 }
 

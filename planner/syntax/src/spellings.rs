@@ -17,9 +17,6 @@ use crate::walk::WalkMut;
 /// The table hint that stands for ONLY, which sqlparser does not know.
 const ONLY_HINT: &str = "meridian.only";
 
-/// The first of two columns of an alias, of which the second is no column but a schema that may qualify the alias.
-pub const ALIAS_SCHEMA: &str = "meridian.schema";
-
 /// The name of the argument that is written after VARIADIC.
 pub const VARIADIC: &str = "meridian.variadic";
 /// The qualifier of a last name in the list of USING, which stands for the alias in `USING (id) AS j`.

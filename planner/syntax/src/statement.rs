@@ -22,14 +22,10 @@ use crate::statements::constraints::ConstraintSpec;
 use crate::statements::continuous::ContinuousStatement;
 use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
-use crate::statements::insert_values::Values;
-use crate::statements::locking::LockingQuery;
-use crate::statements::merge::Merge;
-use crate::statements::returning::Returning;
+use crate::statements::insert::Insert;
 use crate::statements::roles::{RoleSpec, RoleStatement};
 use crate::statements::sequences::SequenceChange;
-use crate::statements::update_delete::{Change, Target};
-use crate::statements::writes::Steps;
+use crate::statements::writes::WriteStatement;
 
 /// One statement of a client.
 #[derive(Clone, Debug)]
@@ -37,13 +33,13 @@ pub enum Statement {
     /// SELECT, VALUES, TABLE, WITH.
     Query(Query),
     /// SELECT ... FOR UPDATE, FOR SHARE
-    LockingQuery(Arc<LockingQuery>),
+    LockingQuery(Arc<WriteStatement>),
     Insert(Arc<Insert>),
     /// UPDATE, DELETE.
-    Change(Arc<Change>),
-    Merge(Arc<Merge>),
+    Change(Arc<WriteStatement>),
+    Merge(Arc<WriteStatement>),
     /// A statement with parts that write or lock rows, such as `WITH gone AS (DELETE ...)`.
-    Steps(Arc<Steps>),
+    Steps(Arc<WriteStatement>),
     Truncate {
         names: Vec<Name>,
         /// The names that follow ONLY.
@@ -234,52 +230,6 @@ impl Query {
     pub fn fingerprint(&self) -> Option<&Arc<Fingerprint>> {
         self.fingerprint.as_ref()
     }
-}
-
-#[derive(Clone, Debug)]
-pub struct Insert {
-    pub table: Name,
-    /// Columns in the order of the values; empty for all columns in table order.
-    pub columns: Vec<String>,
-    pub source: InsertSource,
-    pub conflict: Option<OnConflict>,
-    pub returning: Option<Returning>,
-    /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
-    pub overrides: bool,
-}
-
-/// The action for rows whose key exists already.
-#[derive(Clone, Debug)]
-pub struct OnConflict {
-    pub target: ConflictTarget,
-    /// The new values; `None` for DO NOTHING.
-    pub update: Option<ConflictUpdate>,
-    /// Name that the statement uses for the table.
-    pub shown: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConflictTarget {
-    /// A conflict with any key of the table.
-    Any,
-    /// SQL texts of a key's columns and expressions, and of the WHERE that admits partial keys.
-    Parts(Vec<String>, Option<String>),
-    Constraint(String),
-}
-
-#[derive(Clone, Debug)]
-pub struct ConflictUpdate {
-    pub target: Target,
-    pub with: Option<ast::With>,
-    pub values: Vec<(String, ast::Expr)>,
-    pub condition: Option<ast::Expr>,
-}
-
-#[derive(Clone, Debug)]
-pub enum InsertSource {
-    /// VALUES, or DEFAULT VALUES as one row without cells.
-    Values(Values),
-    Query(Arc<ast::Query>),
 }
 
 #[derive(Clone, Debug)]

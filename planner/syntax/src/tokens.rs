@@ -266,16 +266,48 @@ fn tokenizer_error(text: &str, error: &TokenizerError) -> SqlError {
         .with_position(position_of(text, error.location))
 }
 
+/// A location with its byte offset. Searching on from the last one keeps a text of many statements linear.
+#[derive(Clone, Copy)]
+pub(crate) struct TextPosition {
+    location: Location,
+    offset: usize,
+}
+
+impl TextPosition {
+    pub(crate) const START: Self = Self { location: Location { line: 1, column: 1 }, offset: 0 };
+
+    pub(crate) fn advanced(self, text: &str, location: Location) -> Self {
+        if location < self.location || self.location.line == 0 {
+            return Self { location, offset: offset_of(text, location) };
+        }
+        let line = location.line - self.location.line + 1;
+        let column = if line == 1 { location.column - self.location.column + 1 } else { location.column };
+        Self { location, offset: self.offset + offset_of(&text[self.offset..], Location { line, column }) }
+    }
+}
+
 /// Reads the tokens of one statement in order.
 pub struct Cursor<'a> {
     pub text: &'a str,
     tokens: &'a [TokenWithSpan],
     next: usize,
+    start: TextPosition,
 }
 
 impl<'a> Cursor<'a> {
     pub fn new(text: &'a str, tokens: &'a [TokenWithSpan]) -> Self {
-        Self { text, tokens, next: 0 }
+        Self { text, tokens, next: 0, start: TextPosition::START }
+    }
+
+    pub(crate) fn starting_at(self, start: TextPosition) -> Self {
+        Self { start, ..self }
+    }
+
+    /// The text of the remaining tokens, if there are several.
+    pub(crate) fn rest_text(&self) -> &'a str {
+        let [first, .., last] = self.rest() else { return "" };
+        let start = self.start.advanced(self.text, first.span.start);
+        self.text.get(start.offset..start.advanced(self.text, last.span.end).offset).unwrap_or("").trim()
     }
 
     pub(crate) fn peek(&self) -> Option<&'a Token> {

@@ -17,6 +17,7 @@ use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
 use crate::unbuilt::unbuilt_form;
+use crate::write_spellings::respelled_writes;
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
 const RECURSION_MAX: usize = 100;
@@ -34,6 +35,11 @@ pub fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
 /// Parses a query as a client or the author of a routine has written it.
 pub fn parse_client_query(text: &str) -> Result<Arc<ast::Query>, SqlError> {
     parse_query(text, &tokenize(text)?)
+}
+
+/// Like [`parse_client_query`], for a text that may also write.
+pub fn parse_client_statement(text: &str) -> Result<ast::Statement, SqlError> {
+    parse_sql(text, &tokenize(text)?)
 }
 
 fn query_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
@@ -71,7 +77,7 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
 
 fn statement_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
     let dialect = Postgres::for_tokens(tokens.len()).with_origin(origin);
-    let mut spelt = respelled_queries(respelled(with_selects(tokens)));
+    let mut spelt = respelled_queries(respelled(respelled_writes(with_selects(tokens))));
     if origin == TextOrigin::Client {
         fold_join_words(&mut spelt);
     }
@@ -124,15 +130,21 @@ fn error_at(text: &str, tokens: &[TokenWithSpan], token: &TokenWithSpan) -> SqlE
 fn with_selects(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     use Keyword::{ALL, AS, DISTINCT, EXCEPT, INSERT, INTERSECT, RETURNING, SELECT, TABLE, UNION};
     let mut spelt: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    // Once the statement's own list of columns has begun, `table` may be the label of a column.
-    let (mut depth, mut has_labels) = (0, false);
+    // Once the list of columns of a level has begun, `table` may be the label of a column.
+    let mut has_labels = false;
+    let mut outer_levels = Vec::new();
     for token in tokens {
-        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
-        has_labels |= depth == 0 && matches!(keyword(token), SELECT | RETURNING);
+        match token.token {
+            Token::LParen => outer_levels.push(std::mem::take(&mut has_labels)),
+            Token::RParen => has_labels = outer_levels.pop().unwrap_or(has_labels),
+            _ => has_labels |= matches!(keyword(token), SELECT | RETURNING),
+        }
         let precedes_query = |before: &TokenWithSpan| match (&before.token, keyword(before)) {
             (Token::LParen, _) | (_, UNION | INTERSECT | EXCEPT | ALL | DISTINCT) => true,
-            _ if has_labels || depth > 0 => false,
-            (Token::RParen, _) | (_, AS) => true,
+            _ if has_labels => false,
+            (Token::RParen, _) => true,
+            _ if !outer_levels.is_empty() => false,
+            (_, AS) => true,
             (Token::Word(_), _) => keyword(&tokens[0]) == INSERT,
             _ => false,
         };

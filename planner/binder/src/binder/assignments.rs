@@ -1,5 +1,4 @@
-//! The forms that UPDATE, INSERT and MERGE add to their queries: a column's value with a new field or element, and a
-//! value that several columns share.
+//! Assignments to a field, an element or a slice, as new values of the whole column.
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
@@ -8,7 +7,7 @@ use sqlparser::ast::{self, AccessExpr, Subscript};
 
 use super::Binder;
 use super::containers::{field_at, no_subscripts};
-use super::errors::{foreign_syntax, syntax};
+use super::errors::foreign_syntax;
 use super::literals::{integer, literal};
 use crate::Result;
 use crate::casts::{Context, is_allowed};
@@ -17,7 +16,7 @@ use crate::types::{Field, Type, Typmod};
 
 impl Binder<'_> {
     /// `whole` with `value` in the place of its part at `path`. `name` is that of the column or field that has `whole`.
-    pub(super) fn assign(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: &ast::Expr) -> Result<Expr> {
+    pub(super) fn assign(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: Expr) -> Result<Expr> {
         match path {
             [] => self.part(&whole.field(name), value),
             [AccessExpr::Dot(ast::Expr::Identifier(field)), rest @ ..] => {
@@ -53,7 +52,7 @@ impl Binder<'_> {
         self.expr(written).and_then(|bound| self.position(bound))
     }
 
-    fn assign_jsonb(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: &ast::Expr) -> Result<Expr> {
+    fn assign_jsonb(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: Expr) -> Result<Expr> {
         let mut steps = Vec::with_capacity(path.len());
         for access in path {
             let AccessExpr::Subscript(Subscript::Index { index }) = access else {
@@ -77,7 +76,7 @@ impl Binder<'_> {
         column: &str,
         name: &str,
         rest: &[AccessExpr],
-        value: &ast::Expr,
+        value: Expr,
     ) -> Result<Expr> {
         let refusal = |sqlstate, reason: String| {
             SqlError::new(
@@ -97,8 +96,7 @@ impl Binder<'_> {
     }
 
     /// The new value of a part. Its length is checked with the whole column.
-    fn part(&mut self, part: &Field, value: &ast::Expr) -> Result<Expr> {
-        let value = self.expr(value)?;
+    fn part(&mut self, part: &Field, value: Expr) -> Result<Expr> {
         if !is_allowed(&value.of, &part.of, Context::Assignment) {
             let Field { name, of, .. } = part;
             let message = format!("a part of \"{name}\" is of type {of} but expression is of type {}", value.of);
@@ -107,23 +105,5 @@ impl Binder<'_> {
         }
         let typmod = part.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
         self.convert(value, &part.of.without_lengths(), typmod, Context::Assignment)
-    }
-
-    /// A record of `count` fields that is computed once for each row, however often the select list names it. It
-    /// becomes a set of one value, since equal sets are expanded once, below the other items.
-    pub(super) fn once(&mut self, value: Expr, count: usize) -> Result<Expr> {
-        if !matches!(&value.of, Type::Record(record) if record.fields.len() == count) {
-            return Err(syntax("number of columns does not match number of values"));
-        }
-        // Each field of a written row is computed by itself.
-        if matches!(value.node, Node::Row { .. }) {
-            return Ok(value);
-        }
-        let of = value.of.clone();
-        let call = self.built_in("unnest", vec![Expr::new(Node::Array(vec![value]), of.clone().array())])?;
-        let sets = &mut self.level().query.sets;
-        let index = sets.iter().position(|known| *known == call).unwrap_or(sets.len());
-        sets.extend((index == sets.len()).then_some(call));
-        Ok(Expr::new(Node::Set(index), of))
     }
 }

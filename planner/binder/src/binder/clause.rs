@@ -16,9 +16,11 @@ pub enum Clause {
     Offset,
     FunctionInFrom,
     Values,
+    /// The only row of an INSERT, which may have functions that return sets.
+    SingleRow,
     Update,
     Returning,
-    ConflictCondition,
+    MergeCondition,
     Default,
     Check,
     Generation,
@@ -34,7 +36,7 @@ impl Clause {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Select => "SELECT",
-            Self::Where | Self::ConflictCondition => "WHERE",
+            Self::Where => "WHERE",
             Self::JoinCondition => "JOIN conditions",
             Self::GroupBy => "GROUP BY",
             Self::Having => "HAVING",
@@ -45,9 +47,10 @@ impl Clause {
             Self::Limit => "LIMIT",
             Self::Offset => "OFFSET",
             Self::FunctionInFrom => "functions in FROM",
-            Self::Values => "VALUES",
+            Self::Values | Self::SingleRow => "VALUES",
             Self::Update => "UPDATE",
             Self::Returning => "RETURNING",
+            Self::MergeCondition => "MERGE WHEN conditions",
             Self::Default => "DEFAULT expressions",
             Self::Check => "check constraints",
             Self::Generation => "column generation expressions",
@@ -63,6 +66,7 @@ impl Clause {
     pub(super) fn keyword(self) -> &'static str {
         match self {
             Self::Check => "CHECK",
+            Self::MergeCondition => "WHEN",
             Self::JoinCondition => "JOIN/ON",
             Self::IndexPredicate | Self::CopyCondition => "WHERE",
             other => other.name(),
@@ -70,7 +74,7 @@ impl Clause {
     }
 
     pub(super) fn is_condition(self) -> bool {
-        matches!(self, Self::Check | Self::IndexPredicate | Self::CopyCondition | Self::ConflictCondition)
+        matches!(self, Self::Check | Self::IndexPredicate | Self::CopyCondition)
     }
 
     pub(super) fn allows_aggregates(self) -> bool {
@@ -82,7 +86,7 @@ impl Clause {
     }
 
     pub(super) fn allows_sets(self) -> bool {
-        matches!(self, Self::Select | Self::GroupBy | Self::OrderBy | Self::WindowDefinition)
+        matches!(self, Self::Select | Self::SingleRow | Self::GroupBy | Self::OrderBy | Self::WindowDefinition)
     }
 
     pub(super) fn allows_subqueries(self) -> bool {

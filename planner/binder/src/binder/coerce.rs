@@ -140,7 +140,7 @@ impl Binder<'_> {
 
     /// Checks the assignments of a query's columns, and reads its literals as their columns' types.
     pub(super) fn assigned(&mut self, mut query: Query, purpose: Purpose<'_>) -> Result<Query> {
-        for (position, column) in (purpose.first..query.names.len()).zip(purpose.columns) {
+        for (position, column) in (0..query.names.len()).zip(purpose.columns) {
             // Released versions leave a NULL without a type where PostgreSQL makes it a text.
             let is_null =
                 query.targets[position].of == Type::Text && is_always_null(&query.targets[position], &[&query]);
@@ -240,7 +240,7 @@ fn is_always_null(value: &Expr, queries: &[&Query]) -> bool {
         .filter(|found| column.up == 0 && column.position < found.columns.len())
         .map(|found| &found.source)
     {
-        Some(Source::Query(inner)) => of(inner, queries),
+        Some(Source::Query(inner) | Source::Part { query: Some(inner), .. }) => of(inner, queries),
         Some(Source::Set(set)) => set.inputs.iter().all(|input| of(input, queries)),
         Some(Source::Values(rows)) => rows.iter().all(|row| row[column.position].is_null()),
         Some(Source::Cte { up, index }) => {

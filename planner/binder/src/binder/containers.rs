@@ -3,11 +3,8 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
-use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, AccessExpr, Subscript};
-
-use meridian_planner_syntax::statements::assignments::{as_assignment, as_once};
 
 use super::Binder;
 use super::errors::{foreign_syntax, place_of};
@@ -57,17 +54,15 @@ impl Binder<'_> {
         }
     }
 
-    /// The values of `t.*` within a row, without the columns that a change has added to its table.
+    /// The values of `t.*` within a row.
     pub(super) fn fields_of_star(&mut self, name: &ast::ObjectName) -> Result<Vec<Expr>> {
-        Ok(self.wildcard(name)?.into_iter().filter(|(name, _)| !is_added(name)).map(|(_, of)| of).collect())
+        Ok(self.wildcard(name)?.into_iter().map(|(_, value)| value).collect())
     }
 
     pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, Expr)>> {
         let place = super::errors::place_of_name(name);
         let found = self.item_named(name)?;
-        // The query of a change lists its table's added columns by a star. A subquery within it is the user's.
-        let shown = self.columns_of(found).into_iter().filter(|(name, _)| found.0 == 0 || !is_added(name));
-        Ok(shown.map(|(name, value)| (name, Expr { place, ..value })).collect())
+        Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, Expr { place, ..value })).collect())
     }
 
     pub(super) fn item_named(&self, name: &ast::ObjectName) -> Result<super::names::ItemRef> {
@@ -126,13 +121,9 @@ impl Binder<'_> {
             }
             other => self.expr(other)?,
         };
-        if let Some((column, path, assigned)) = as_assignment(chain) {
-            return self.assign(value, column, path, assigned);
-        }
         for access in chain {
             let place = value.place;
             value = match access {
-                _ if let Some(count) = as_once(access) => self.once(value, count)?,
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(value, &identifier(name))?,
                 AccessExpr::Subscript(Subscript::Index { index }) => self.subscript(value, index)?,
                 AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {

@@ -1,9 +1,11 @@
 //! WITH and WITH RECURSIVE. A CTE is bound once, however often it is read.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::statements::writes::write_of;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE, INVALID_RECURSION};
 use sqlparser::ast::{self, CteAsMaterialized, SetExpr, SetOperator, SetQuantifier};
 
@@ -12,33 +14,60 @@ use super::errors::{place_of, syntax};
 use super::scope::Recursion;
 use crate::Result;
 use crate::casts::{Context, is_allowed};
+use crate::output::ColumnUse;
 use crate::tree::{Cte, Query, Source, Step};
 use crate::types::Field;
 
 impl Binder<'_> {
     pub(super) fn with(&mut self, with: &ast::With) -> Result<()> {
-        for written in &with.cte_tables {
-            let (name, place) = (identifier(&written.alias.name), place_of(written.alias.name.span));
-            if self.level().query.ctes.iter().any(|known| known.name == name) {
-                let message = format!("WITH query name \"{name}\" specified more than once");
-                return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place));
+        self.ctes(with, self.statement.as_ref().is_some_and(|statement| statement.shares_all_ctes))
+    }
+
+    /// With `are_shared`, several plans may read the CTEs, so the uncorrelated ones become parts of the statement.
+    pub(super) fn ctes(&mut self, with: &ast::With, are_shared: bool) -> Result<()> {
+        let mut names = HashSet::new();
+        if let Some(again) = with.cte_tables.iter().find(|cte| !names.insert(name_of(cte))) {
+            let message = format!("WITH query name \"{}\" specified more than once", name_of(again));
+            return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place_of(again.alias.name.span)));
+        }
+        let mut unbound: Vec<&ast::Cte> = with.cte_tables.iter().collect();
+        let sees_later = with.recursive && self.statement.is_some();
+        while !unbound.is_empty() {
+            let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
+            if sees_later {
+                self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
-            self.level().recursion = with.recursive.then(|| Recursion { name: name.clone(), columns: None, uses: 0 });
-            let terms = self.terms(written);
+            self.level().recursion =
+                with.recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });
+            let bound = self.cte(written, are_shared);
             self.level().recursion = None;
-            let (query, step) = terms?;
-            let columns = columns_of(written, &query, step.is_some())?;
-            let is_materialized = written.materialized.map(|word| word == CteAsMaterialized::Materialized);
-            self.level().query.ctes.push(Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 });
+            bound?;
+        }
+        Ok(())
+    }
+
+    fn cte(&mut self, written: &ast::Cte, is_shared: bool) -> Result<()> {
+        let name = name_of(written);
+        let whole = without_parentheses(&written.query);
+        if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1) {
+            let operation = self.write(write, whole.with.as_ref(), ColumnUse::Internal)?;
+            let columns = operation.result().map(|(rows, _)| columns_of(written, &rows.query, false)).transpose()?;
+            let index = self.add_part(operation, true);
+            self.level().parts.push((name, index, columns));
+            return Ok(());
+        }
+        let (query, step) = self.terms(written)?;
+        let columns = columns_of(written, &query, step.is_some())?;
+        let is_materialized = written.materialized.map(|word| word == CteAsMaterialized::Materialized);
+        let cte = Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
+        if !is_shared || !self.share_cte(&cte) {
+            self.level().query.ctes.push(cte);
         }
         Ok(())
     }
 
     fn terms(&mut self, written: &ast::Cte) -> Result<(Query, Option<Step>)> {
-        let mut whole = written.query.as_ref();
-        while let (SetExpr::Query(inner), true) = (whole.body.as_ref(), is_bare(whole)) {
-            whole = inner;
-        }
+        let whole = without_parentheses(&written.query);
         let SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right } = whole.body.as_ref() else {
             return Ok((self.query(whole)?, None));
         };
@@ -98,6 +127,14 @@ impl Binder<'_> {
                     format!("recursive reference to query \"{name}\" {fault}"),
                 ));
             }
+            if level.later_ctes.iter().any(|later| later == name) {
+                return Err(SqlError::unsupported("CTEs that read one another are not supported"));
+            }
+            if let Some((_, index, columns)) = level.parts.iter().find(|(known, ..)| known == name).cloned() {
+                let no_rows =
+                    || SqlError::unsupported(format!("WITH query \"{name}\" does not have a RETURNING clause"));
+                return Ok(Some((columns.ok_or_else(no_rows)?, self.read_part(index))));
+            }
             is_in_recursion |= level.recursion.as_ref().is_some_and(|recursion| recursion.columns.is_some());
             if let Some((index, cte)) = level.query.ctes.iter_mut().enumerate().find(|(_, cte)| cte.name == name) {
                 cte.uses += 1 + usize::from(is_in_recursion);
@@ -115,10 +152,31 @@ impl Binder<'_> {
 }
 
 pub(super) fn is_bare(query: &ast::Query) -> bool {
-    query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none()
+    query.with.is_none()
+        && query.order_by.is_none()
+        && query.limit_clause.is_none()
+        && query.fetch.is_none()
+        && query.locks.is_empty()
 }
 
-fn reads(term: &SetExpr, name: &str) -> bool {
+fn without_parentheses(mut query: &ast::Query) -> &ast::Query {
+    while let (SetExpr::Query(inner), true) = (query.body.as_ref(), is_bare(query)) {
+        query = inner;
+    }
+    query
+}
+
+fn name_of(cte: &ast::Cte) -> String {
+    identifier(&cte.alias.name)
+}
+
+/// The first CTE that names none of the others, or else the first.
+fn first_independent(ctes: &[&ast::Cte]) -> usize {
+    let needs = |cte: &ast::Cte, other: &ast::Cte| !std::ptr::eq(cte, other) && reads(&cte.query, &name_of(other));
+    ctes.iter().position(|cte| !ctes.iter().any(|other| needs(cte, other))).unwrap_or(0)
+}
+
+fn reads(term: &impl ast::Visit, name: &str) -> bool {
     let search = meridian_planner_syntax::walk::visit_relations(term, |relation| match relation.0.as_slice() {
         [only] if only.as_ident().is_some_and(|only| identifier(only) == name) => std::ops::ControlFlow::Break(()),
         _ => std::ops::ControlFlow::Continue(()),

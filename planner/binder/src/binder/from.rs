@@ -5,7 +5,6 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
 use meridian_planner_syntax::spellings::is_only;
-use meridian_planner_syntax::statements::merge::{FLAT_SOURCE, STORED_SOURCE};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
@@ -23,7 +22,8 @@ use crate::{Result, deeper};
 
 impl Binder<'_> {
     pub(super) fn from(&mut self, list: &[ast::TableWithJoins]) -> Result<()> {
-        let mut all: Option<From> = None;
+        // The target of an UPDATE or DELETE is there already.
+        let mut all = self.level().query.from.take();
         for joined in list {
             let first = self.level().items.len();
             let right = self.joined(joined)?;
@@ -65,11 +65,7 @@ impl Binder<'_> {
                 self.add_relation(String::new(), alias.as_ref(), query.columns(), Source::Query(Arc::new(query)))?
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
-                return match alias.as_ref().map(|alias| alias.name.value.as_str()) {
-                    Some(FLAT_SOURCE) => self.flat_source(table_with_joins),
-                    Some(STORED_SOURCE) => self.stored_source(table_with_joins),
-                    _ => self.nested_join(table_with_joins, alias.as_ref()),
-                };
+                return self.nested_join(table_with_joins, alias.as_ref());
             }
             other => return Err(foreign_syntax(other)),
         }))

@@ -22,7 +22,7 @@ use crate::tree::{ColumnRef, Expr, Node};
 use crate::types::{Field, OID, Type, Typmod};
 
 /// Most parameters of a statement. The protocol counts them with 16 bits.
-const PARAMETERS_MAX: usize = 65_535;
+pub(super) const PARAMETERS_MAX: usize = 65_535;
 
 pub(super) fn literal(text: impl Into<String>) -> Expr {
     Expr::new(Node::Literal(Some(text.into())), Type::Unknown)

@@ -7,7 +7,6 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{TEMPORARY, identifier};
-use meridian_planner_syntax::statements::update_delete::is_added;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
@@ -151,14 +150,10 @@ impl Binder<'_> {
 
     pub(super) fn whole_row(&mut self, found: ItemRef) -> Expr {
         let (mut columns, item) = (self.columns_of(found), self.item(found));
-        columns.retain(|(name, _)| !is_added(name));
         if item.is_scalar && columns.len() == 1 {
             return columns.remove(0).1;
         }
         let (mut name, mut marker) = (None, None);
-        if let Some((row_type, stored)) = item.stored_row.clone() {
-            (name, marker) = (row_type, Some(Box::new(lifted(stored, found.0))));
-        }
         if let Some(relation) = item.relation {
             let at = self.levels.len() - 1 - found.0;
             let of = &mut self.levels[at].query.relations[relation];

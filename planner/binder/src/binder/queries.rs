@@ -19,6 +19,7 @@ struct Clauses<'a> {
     order_by: Option<&'a ast::OrderBy>,
     limit: Option<&'a ast::LimitClause>,
     fetch: Option<&'a ast::Fetch>,
+    locks: &'a [ast::LockClause],
 }
 
 impl Binder<'_> {
@@ -43,7 +44,7 @@ impl Binder<'_> {
         {
             (body, clauses) = (&inner.body, both);
         }
-        self.in_level(|binder| {
+        let query = self.in_level(|binder| {
             clauses.with.map(|with| binder.with(with)).transpose()?;
             match body {
                 SetExpr::Select(select) => binder.select(select, clause)?,
@@ -64,14 +65,15 @@ impl Binder<'_> {
             binder.limit(clauses.limit, clauses.fetch)?;
             binder.check_groups()?;
             check_effects(&binder.level().query)
-        })
+        })?;
+        if clauses.locks.is_empty() || self.statement.is_none() { Ok(query) } else { self.locked(query, clauses.locks) }
     }
 }
 
 impl<'a> Clauses<'a> {
     fn of(query: &'a ast::Query) -> Self {
         let (with, order_by) = (query.with.as_ref(), query.order_by.as_ref());
-        Self { with, order_by, limit: query.limit_clause.as_ref(), fetch: query.fetch.as_ref() }
+        Self { with, order_by, limit: query.limit_clause.as_ref(), fetch: query.fetch.as_ref(), locks: &query.locks }
     }
 
     /// These clauses together with those within their parentheses; `None` if the inner ones must be applied first.
@@ -79,12 +81,14 @@ impl<'a> Clauses<'a> {
         let limits = |of: Self| of.limit.is_some() || of.fetch.is_some();
         let clash = (self.with.is_some() && inner.with.is_some())
             || (self.order_by.is_some() && (inner.order_by.is_some() || limits(inner)))
-            || (limits(self) && limits(inner));
+            || (limits(self) && limits(inner))
+            || (!self.locks.is_empty() && !inner.locks.is_empty());
         (!clash).then(|| Self {
             with: self.with.or(inner.with),
             order_by: self.order_by.or(inner.order_by),
             limit: self.limit.or(inner.limit),
             fetch: self.fetch.or(inner.fetch),
+            locks: if self.locks.is_empty() { inner.locks } else { self.locks },
         })
     }
 }

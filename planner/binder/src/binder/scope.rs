@@ -2,8 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_syntax::name::{Name, identifier};
-use meridian_planner_syntax::spellings::ALIAS_SCHEMA;
+use meridian_planner_syntax::name::identifier;
 use meridian_proto::sqlstate::{DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE};
 use sqlparser::ast;
 
@@ -33,6 +32,10 @@ pub(super) struct Level {
     pub named_windows: Vec<(String, ast::WindowSpec)>,
     /// The CTE whose terms are being bound.
     pub recursion: Option<Recursion>,
+    /// The CTEs that are parts of the statement, with their columns; `None` for a write without RETURNING.
+    pub parts: Vec<(String, usize, Option<Vec<Field>>)>,
+    /// The CTEs of WITH RECURSIVE that are not bound yet.
+    pub later_ctes: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,8 +60,6 @@ pub(super) struct Item {
     /// Whether the columns can be named without the relation. A join with USING shows them in its place.
     pub shows_columns: bool,
     pub relation: Option<usize>,
-    /// For a relation whose columns are stored in another: the name of its row type, and its marker.
-    pub stored_row: Option<(Option<Name>, Expr)>,
     /// Whether the name stands for the only column, as that of a function does, and not for a record.
     pub is_scalar: bool,
     /// Whether the item is left of a RIGHT or FULL JOIN whose right side is being bound.
@@ -67,16 +68,7 @@ pub(super) struct Item {
 
 impl Item {
     pub(super) fn new(name: Option<String>, columns: Vec<(String, Expr)>) -> Self {
-        Self {
-            name,
-            schema: None,
-            columns,
-            shows_columns: true,
-            relation: None,
-            stored_row: None,
-            is_scalar: false,
-            is_forbidden: false,
-        }
+        Self { name, schema: None, columns, shows_columns: true, relation: None, is_scalar: false, is_forbidden: false }
     }
 }
 
@@ -96,14 +88,9 @@ impl Binder<'_> {
         checkpoint();
         self.levels.push(Level::default());
         let built = deeper(|| build(self));
-        let mut query = self.levels.pop().map(|level| level.query).unwrap_or_default();
+        let query = self.levels.pop().map(|level| level.query).unwrap_or_default();
         built?;
-        let of_expressions = query.expressions().into_iter().map(Expr::volatility);
-        let of_queries = query.inner().into_iter().map(|inner| inner.volatility);
-        let of_calls = query.aggregates.iter().map(|aggregate| aggregate.call.function.volatility);
-        query.volatility = of_expressions.chain(of_queries).chain(of_calls).fold(query.volatility, Volatility::max);
-        query.may_vary = query.may_vary || may_vary(&query);
-        Ok(query)
+        Ok(with_volatility(query))
     }
 
     pub(super) fn in_clause<T>(&mut self, clause: Clause, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
@@ -181,16 +168,20 @@ impl Binder<'_> {
     }
 }
 
+/// Completes a query by the properties that follow from its expressions and relations.
+pub(super) fn with_volatility(mut query: Query) -> Query {
+    let of_expressions = query.expressions().into_iter().map(Expr::volatility);
+    let of_queries = query.inner().into_iter().map(|inner| inner.volatility);
+    let of_calls = query.aggregates.iter().map(|aggregate| aggregate.call.function.volatility);
+    query.volatility = of_expressions.chain(of_queries).chain(of_calls).fold(query.volatility, Volatility::max);
+    query.may_vary = query.may_vary || may_vary(&query);
+    query
+}
+
 /// Gives an item and its first columns the names of an alias.
 pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result<()> {
     let Some(alias) = alias else { return Ok(()) };
     let name = identifier(&alias.name);
-    if let [marker, schema] = alias.columns.as_slice()
-        && marker.name.value == ALIAS_SCHEMA
-    {
-        (item.schema, item.name) = (Some(identifier(&schema.name)), Some(name));
-        return Ok(());
-    }
     let (available, specified) = (item.columns.len(), alias.columns.len());
     if specified > available {
         let message = format!("table \"{name}\" has {available} columns available but {specified} columns specified");

@@ -36,7 +36,7 @@ impl Binder<'_> {
         self.group_by(&select.group_by)
     }
 
-    fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, Expr)>> {
+    pub(super) fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, Expr)>> {
         match item {
             SelectItem::UnnamedExpr(written) => {
                 let value = self.expr(written)?;

@@ -47,19 +47,19 @@ impl Binder<'_> {
     /// The right side of a comparison with a row. A subquery there stands for the row of its columns.
     pub(super) fn row_or_value(&mut self, written: &ast::Expr) -> Result<Expr> {
         let ast::Expr::Subquery(written) = written else { return self.expr(written) };
-        let record = linked(Sublink::Value, self.subquery_of_rows(written)?);
+        let record = linked(Sublink::Value, self.subquery_of_rows(written, None)?);
         let fields = if let Type::Record(of) = &record.of { of.fields.clone() } else { Vec::new() };
         Ok(self.row(fields.iter().enumerate().map(|(at, field)| field_at(record.clone(), at, field)).collect()))
     }
 
-    /// A subquery with one column, the record of those that it is written with.
-    fn subquery_of_rows(&mut self, written: &ast::Query) -> Result<Query> {
+    /// A subquery with one column, the record of those that it is written with and of `last`.
+    pub(super) fn subquery_of_rows(&mut self, written: &ast::Query, last: Option<Expr>) -> Result<Query> {
         let mut query = self.in_level(|binder| {
             let mut inner = binder.seeing(usize::MAX, |binder| binder.subquery(written))?;
             binder.settle(&mut inner, &|_| None)?;
             binder.add_relation(String::new(), None, inner.columns(), crate::tree::Source::Query(Arc::new(inner)))?;
             binder.level().query.from = Some(crate::tree::From::Relation(0));
-            let values = binder.columns_of((0, 0)).into_iter().map(|(_, value)| value).collect();
+            let values = binder.columns_of((0, 0)).into_iter().map(|(_, value)| value).chain(last).collect();
             let row = binder.row(values);
             binder.add_target("row".to_owned(), row);
             Ok(())
@@ -92,7 +92,7 @@ impl Binder<'_> {
         let is_membership = symbol == if is_all { "<>" } else { "=" };
         let Some(comparison) = Comparison::parse(symbol).filter(|_| !is_row || is_membership) else {
             let rows = match is_row {
-                true => linked(Sublink::Array, self.subquery_of_rows(written)?),
+                true => linked(Sublink::Array, self.subquery_of_rows(written, None)?),
                 false => self.sublink(Sublink::Array, written)?,
             };
             return self.quantified(symbol, value, rows, is_all);
@@ -117,7 +117,7 @@ impl Binder<'_> {
     }
 }
 
-fn linked(sublink: Sublink, query: Query) -> Expr {
+pub(super) fn linked(sublink: Sublink, query: Query) -> Expr {
     let (of, typmod) = match (&sublink, query.targets.first()) {
         (Sublink::Value, Some(column)) => (column.of.clone(), column.typmod),
         (Sublink::Array, Some(column)) => (column.of.clone().array(), column.typmod),

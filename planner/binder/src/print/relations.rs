@@ -149,7 +149,7 @@ impl<'a> Printer<'a> {
                 }
                 format!("{}{}{alias}", self.functions(calls), if *with_ordinality { " WITH ORDINALITY" } else { "" })
             }
-            Source::Values(_) | Source::Set(_) | Source::Given => UNPRINTABLE.to_owned(),
+            Source::Values(_) | Source::Set(_) | Source::Part { .. } | Source::Given => UNPRINTABLE.to_owned(),
         }
     }
 

@@ -91,7 +91,7 @@ impl<'a> Spelling<'a> {
 
     fn bind(&self, text: &str, to: &[Field]) -> Option<Query> {
         let (format, mut parameters) = (Format::default(), Parameters::default());
-        let purpose = Purpose { clause: Clause::Argument, columns: to, first: 0 };
+        let purpose = Purpose { clause: Clause::Argument, columns: to };
         let binder = Binder::new(self, &format, &mut parameters);
         binder.bind_values(&[&parse_expression(text).ok()?], std::slice::from_ref(&self.row), purpose).ok()
     }

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{Cte, Query, Step};
+use meridian_planner_binder::tree::{COPIED_RELATIONS_MAX, Cte, Query, Step};
 use meridian_planner_binder::types::Field;
 
 use super::value::Typed;
@@ -23,9 +23,6 @@ use super::{Lowering, Result, Rows, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::{is_sorted, keep_sort};
-
-/// Most relations that the copies of one CTE add to a query. CTEs that each read the one before twice double a plan.
-const COPIED_RELATIONS_MAX: usize = 32;
 
 pub(super) enum CteRows {
     Copied {

@@ -94,7 +94,7 @@ impl Lowering<'_> {
         let columns = &relation.columns;
         let rows = match &relation.source {
             Source::Table { table, is_only, sample } => self.scan(table, &relation.alias, *is_only, sample.as_ref())?,
-            Source::Given => return Err(lost("a row")),
+            Source::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
             source => {
                 let rows = self.apart(|lowering| lowering.rows_of(source, relation, conditions))?;
                 let labels = columns.iter().map(|column| column.name.as_str());
@@ -126,6 +126,7 @@ impl Lowering<'_> {
             }
             Source::Cte { up, index } => self.read_cte(*up, *index),
             Source::WorkTable { up, index } => self.read_work_table(*up, *index),
+            Source::Part { index, query } => self.read_part(*index, query.as_deref(), relation),
             Source::Set(set) => self.set_operation(set, columns),
             Source::Values(rows) => self.list_of_values(rows, columns),
             Source::Functions { calls, with_ordinality } if has_effects(relation) => {

@@ -24,8 +24,17 @@ impl Lowering<'_> {
         purpose: Purpose<'_>,
     ) -> Result<(LogicalPlan, Vec<OutputColumn>)> {
         let Rows { plan, columns: values } = self.query(query)?;
+        let outputs = self.leaving(values, query, purpose)?;
+        self.with_outputs(plan, outputs)
+    }
+
+    pub(super) fn with_outputs(
+        &mut self,
+        plan: LogicalPlan,
+        outputs: Vec<(Value, OutputColumn)>,
+    ) -> Result<(LogicalPlan, Vec<OutputColumn>)> {
         let (mut items, mut columns, mut names) = (Vec::new(), Vec::new(), HashSet::new());
-        for (value, column) in self.leaving(values, query, purpose)? {
+        for (value, column) in outputs {
             let is_kept = matches!(&value.expr, Expr::Column(own) if own.name == column.name);
             items.push(match (names.insert(column.name.clone()), is_kept) {
                 (true, true) => value.expr,
@@ -65,10 +74,7 @@ impl Lowering<'_> {
         query: &Query,
         purpose: Purpose<'_>,
     ) -> Result<Vec<(Value, OutputColumn)>> {
-        let leave = |(position, (value, field)): (usize, (Value, Field))| match position
-            .checked_sub(purpose.first)
-            .and_then(|at| purpose.columns.get(at))
-        {
+        let leave = |(position, (value, field)): (usize, (Value, Field))| match purpose.columns.get(position) {
             Some(column) => {
                 let value = self.assigned(value, &field, column)?;
                 Ok((value.clone(), column_of(&Field { name: field.name, ..column.clone() }, &value.data_type)))
@@ -79,7 +85,7 @@ impl Lowering<'_> {
     }
 
     /// Lengths, digits of times and labels are checked when the row is built, where errors can name the column.
-    fn assigned(&mut self, value: Value, from: &Field, column: &Field) -> Result<Value> {
+    pub(super) fn assigned(&mut self, value: Value, from: &Field, column: &Field) -> Result<Value> {
         check_dimensions(&value.data_type)?;
         if column.of.composite().is_some() {
             return self.assigned_record(value, from, &column.of);
@@ -108,7 +114,7 @@ impl Lowering<'_> {
     }
 
     /// Values that only the catalog or a plan can format leave the plan as texts.
-    fn written_out(&mut self, value: Value, field: &Field) -> Result<(Value, OutputColumn)> {
+    pub(super) fn written_out(&mut self, value: Value, field: &Field) -> Result<(Value, OutputColumn)> {
         let is_written = |of: &Type| match of {
             Type::Catalog(of) => of.is_written_out(),
             other => matches!(other, Type::Record(_) | Type::Foreign(_)),
@@ -136,7 +142,7 @@ fn check_dimensions(data_type: &DataType) -> Result<()> {
     }
 }
 
-fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
+pub(super) fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
     let sql_type: SqlType = Typed::from(field).held_as(data_type);
     let typmod = match field.typmod {
         Some(Typmod::Modifier(modifier)) => modifier.typmod(),

@@ -26,7 +26,11 @@ impl Lowering<'_> {
 
     /// With `keeps_keys` the plan also has the columns of the returned order, and may be unsorted.
     pub(super) fn sorted_query(&mut self, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
-        self.in_frame(Frame::default(), |lowering| {
+        self.query_in(Frame::default(), query, keeps_keys)
+    }
+
+    pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
+        self.in_frame(frame, |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
             let (rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;

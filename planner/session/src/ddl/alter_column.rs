@@ -249,7 +249,7 @@ impl Session {
         let set: Vec<_> = values.iter().map(|(name, value)| format!("{} = {value}", quote_identifier(name))).collect();
         let text = format!("UPDATE {} SET {}", path(table), set.join(", "));
         match meridian_planner_syntax::parse::parse(&text)?.as_slice() {
-            [Statement::Change(change)] => Box::pin(self.change(change, &[], cancel)).await.map(drop),
+            [change @ Statement::Change(_)] => Box::pin(self.write(change, &[], cancel)).await.map(drop),
             _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
         }
     }

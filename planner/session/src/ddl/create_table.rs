@@ -1,8 +1,6 @@
 //! CREATE TABLE and CREATE TABLE AS. A statement by itself is one catalog entry. Within a transaction the table is
 //! created in the workspace, where it takes rows, and gets its name at the commit.
 
-use std::sync::Arc;
-
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
@@ -10,7 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, OnCommit};
+use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
@@ -28,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::alter_column::check_column_name;
 use super::constraints::add_constraints;
 use super::done;
+use crate::dml::table_writer::TableWriter;
 use crate::query::columns::modifier_of;
 use crate::session::Session;
 
@@ -67,11 +66,11 @@ impl Session {
         let Some(table) = self.new_table(&table, false, cancel).await?.filter(|_| create.has_rows) else {
             return Ok(done("CREATE TABLE AS"));
         };
-        let source = InsertSource::Query(Arc::clone(&create.query));
-        let insert = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
-        let mut writer = self.writer_for(&insert, parameters, cancel).await?;
-        writer.catalog = catalog;
-        self.insert_query(&mut writer, &insert, &create.query, &[], parameters).await?;
+        self.check_may_write("INSERT")?;
+        let (snapshot, with_table) = self.snapshot_to_write(&table, cancel).await?;
+        let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
+        self.check_unclaimed(&writer.snapshot.view)?;
+        self.fill_table(&mut writer, &create.query, parameters).await?;
         Ok(Outcome::Done { tag: format!("SELECT {}", self.finish(writer).await?) })
     }
 

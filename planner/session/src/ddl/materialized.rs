@@ -9,7 +9,7 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, Insert, InsertSource, NewObject};
+use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -98,12 +98,8 @@ impl Session {
         let (snapshot, query) = (self.statement_snapshot(cancel).await?, parse_query_text(&view.query)?);
         let catalog = self.statement_catalog(&snapshot);
         let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
-        let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
-        let source = InsertSource::Query(Arc::clone(&query));
-        let insert =
-            Insert { table: name, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
         let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
-        self.insert_query(&mut writer, &insert, &query, &[], &[]).await?;
+        self.fill_table(&mut writer, &query, &[]).await?;
         self.finish(writer).await.map(drop)
     }
 }

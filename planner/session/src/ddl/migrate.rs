@@ -6,7 +6,8 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{CreateTable, HypertableCall, Insert, InsertSource};
+use meridian_planner_syntax::statement::{CreateTable, HypertableCall, Statement};
+use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
@@ -47,9 +48,8 @@ impl Session {
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), &catalog)?.0, &catalog).await?;
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
-        let source = InsertSource::Query(parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
-        let copy = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
-        Box::pin(self.insert(&Arc::new(copy), &[], cancel)).await?;
+        let copy = Insert::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
+        Box::pin(self.write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
         let (new, _) = self.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
         self.replace_table(&old, new, &catalog).map(|()| number)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, NullArray};
 use bytes::Bytes;
 use meridian_pgtypes::{ColumnBuilder, Format, ValueError};
-use meridian_planner_syntax::statement::Insert;
+use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
 use meridian_proto::SqlType;
 

@@ -40,7 +40,7 @@ pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::{Replaced, ReplacedFilter};
 pub(crate) use self::tombstones::{may_have_twins, splits_twins};
 use self::unique::RowKeys;
-pub(crate) use self::upsert::{Upsert, learn_types};
+pub(crate) use self::upsert::Upsert;
 use crate::context::GatewayContext;
 use crate::ddl::constraints::keys_of;
 use crate::routines::CheckerCode;

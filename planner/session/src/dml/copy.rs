@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, Outcome};
+use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
 use meridian_proto::object::TriggerEvent;
@@ -16,7 +17,7 @@ use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUE
 use tokio_util::sync::CancellationToken;
 
 use super::copy_condition::CopyCondition;
-use super::rows::{RowMaker, positions, why_generated};
+use super::rows::RowMaker;
 use super::table_writer::TableWriter;
 use crate::query::PlannedQuery;
 use crate::routines::Write;

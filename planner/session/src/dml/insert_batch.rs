@@ -10,16 +10,20 @@ use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::panics::caught;
+use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
 use meridian_planner_catalog::statement_catalog::NamedTables;
-use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
+use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
-use super::insert::given_by_values;
 use super::insert_run::InsertRun;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
+use super::values::ComputedCells;
+use super::write_context::WriteContext;
 use crate::session::{Prepared, Session};
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
@@ -73,23 +77,26 @@ impl Session {
     /// `width` is the number of parameters of one execution.
     async fn insert_batch(
         &mut self,
-        insert: &Insert,
+        statement: &Arc<Insert>,
         values: &Values,
         parameters: &[ScalarValue],
         width: usize,
         cancel: &CancellationToken,
     ) -> Result<Option<Vec<usize>>, SqlError> {
-        let mut writer = self.writer_for(insert, &[], cancel).await?;
+        let syntax = WriteSyntax::Insert(statement);
+        let (snapshot, catalog) = self.lock_targets(syntax, cancel).await?;
+        let context = WriteContext::new(&catalog, &parameters[..width], cancel);
+        let BoundOperation::Insert(insert) = self.bind_write(syntax, &context)?.main else { return Ok(None) };
+        let mut writer = self.writer_for(&insert, &context, snapshot)?;
         // Within one statement a row may refer to a later row.
         if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.has_triggers(writer.table.id) {
             return Ok(None);
         }
-        let given = given_by_values(&writer.table, insert, values)?;
-        let maker = RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog))?;
-        if !maker.may_share(&writer.catalog, insert, values) {
+        let maker = RowMaker::new(Arc::clone(&writer.table), insert.given.clone(), &self.planning_in(&context))?;
+        if !maker.may_share(&insert) {
             return Ok(None);
         }
-        let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
+        let rows = self.rows_of_batch(&insert, &writer, &maker, values, parameters, width).await?;
         self.hold(&mut writer, rows).await?;
         let counts = counts_of(&writer, values);
         self.finish(writer).await?;
@@ -105,7 +112,9 @@ impl Session {
         width: usize,
     ) -> Result<Vec<usize>, SqlError> {
         let rows = match given {
-            BatchValues::Parameters(all) => self.rows_of_batch(&run.writer, &run.maker, values, all, width).await?,
+            BatchValues::Parameters(all) => {
+                self.rows_of_batch(&run.first_bound, &run.writer, &run.maker, values, all, width).await?
+            }
             BatchValues::Columns(columns) => run.maker.complete(columns, columns[0].len())?,
         };
         run.held_bytes += rows.get_array_memory_size();
@@ -116,22 +125,24 @@ impl Session {
 
     async fn rows_of_batch(
         &self,
+        insert: &BoundInsert,
         writer: &TableWriter,
         maker: &RowMaker,
         values: &Values,
         parameters: &[ScalarValue],
         width: usize,
     ) -> Result<RecordBatch, SqlError> {
-        let is_plain = maker.given.iter().enumerate().all(|(index, position)| {
-            (0..values.rows).all(|row| values.is_plain(row, index, &writer.table.schema.columns[*position].sql_type))
-        });
-        if is_plain {
+        if maker.reads_directly(values) {
+            let context = WriteContext::new(&writer.catalog, parameters, &writer.cancel);
             let all = values.repeated(parameters.len() / width, width);
-            return self.rows_of_values(writer, maker, &all, 0..all.rows, parameters).await;
+            return self.rows_of_values(maker, &all, 0..all.rows, &ComputedCells::new(), &context);
         }
         let mut batches = Vec::new();
         for parameters in parameters.chunks(width) {
-            batches.push(self.rows_of_values(writer, maker, values, 0..values.rows, parameters).await?);
+            let context = WriteContext::new(&writer.catalog, parameters, &writer.cancel);
+            let groups = self.planning_in(&context).with_parameters(parameters).bind_cells(insert, values)?;
+            let computed = self.compute_cells(&groups, &context).await?;
+            batches.push(self.rows_of_values(maker, values, 0..values.rows, &computed, &context)?);
         }
         Ok(concat_batches(&writer.table.schema.arrow(), &batches)?)
     }
@@ -151,9 +162,7 @@ impl Prepared {
 /// An INSERT that reads no table and returns no rows, and whose executions differ only in their VALUES.
 fn batchable(prepared: &Prepared) -> Option<(&Arc<Insert>, &Values)> {
     let Statement::Insert(insert) = &prepared.statement else { return None };
-    let InsertSource::Values(values) = &insert.source else { return None };
-    let update = insert.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
-    let is_alike = update.is_none_or(|update| !update.has_query() && !update.has_parameters());
-    (is_alike && !values.has_query && insert.returning.is_none() && !prepared.parameters.is_empty())
-        .then_some((insert, values))
+    let values = insert.simple_values()?;
+    let is_alike = insert.conflict.as_ref().is_none_or(|conflict| conflict.is_constant());
+    (is_alike && insert.returning.is_none() && !prepared.parameters.is_empty()).then_some((insert, values))
 }

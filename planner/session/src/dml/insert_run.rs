@@ -7,6 +7,9 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
+use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statements::insert::Insert;
 
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
@@ -14,17 +17,16 @@ use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::panics::caught;
-use meridian_planner_syntax::statement::{Insert, InsertSource, Statement};
+use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::insert_values::Values;
-use meridian_planner_syntax::statements::returning::Returning;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::{BadParameter, Bound, BoundRows};
-use super::insert::given_by_values;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
+use super::write_context::WriteContext;
 use crate::session::{Prepared, Session};
 use crate::statement_snapshot::meta_deadline;
 use crate::transaction::open::{Extent, OpenTransaction};
@@ -36,6 +38,10 @@ const STATEMENT_ROWS_MAX: usize = 4096;
 
 pub(crate) struct InsertRun {
     first: Arc<Insert>,
+    pub(super) first_bound: Arc<BoundInsert>,
+    /// Whether the first statement's binding has none of its values, and so serves all statements without expressions.
+    is_binding_generic: bool,
+    catalog: Arc<StatementCatalog>,
     pub(super) writer: TableWriter,
     pub(super) maker: RowMaker,
     format: Format,
@@ -70,15 +76,16 @@ impl Session {
         (follows || !parameters.is_empty()) && values_for_run(insert).is_some()
     }
 
-    pub(crate) async fn begin_run(
+    /// `batch` has the rows of the first statement.
+    pub(super) async fn begin_run(
         &mut self,
-        insert: &Arc<Insert>,
-        values: &Values,
+        statement: &Arc<Insert>,
+        insert: &Arc<BoundInsert>,
         mut writer: TableWriter,
         maker: RowMaker,
-        parameters: &[ScalarValue],
+        batch: RecordBatch,
+        context: &WriteContext<'_>,
     ) -> Result<Outcome, SqlError> {
-        let batch = self.rows_of_values(&writer, &maker, values, 0..values.rows, parameters).await?;
         let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
         let announced = checker.announce(&writer.table, &batch).await;
         self.give_back(checker);
@@ -90,15 +97,28 @@ impl Session {
         }
         let held_bytes = batch.get_array_memory_size();
         self.hold(&mut writer, batch).await?;
-        let outcome = self.inserted(&mut writer, insert, parameters).await?;
+        let outcome = self.inserted(&mut writer, insert, context).await?;
         let keys = writer.key_positions();
         let is_free = maker.refuses_only_nulls()
             && keys.is_some()
             && writer.returned.is_none()
             && writer.table.generated.is_empty();
         let (bound, keys, format) = (is_free.then(BoundRows::default), keys.unwrap_or_default(), self.format());
-        let run =
-            InsertRun { first: Arc::clone(insert), writer, maker, format, bound, keys, is_admitted: false, held_bytes };
+        let is_binding_generic = statement.simple_values().is_some_and(|values| maker.reads_directly(values))
+            && insert.returning.as_ref().is_none_or(|returning| returning.positions.is_some());
+        let run = InsertRun {
+            first: Arc::clone(statement),
+            first_bound: Arc::clone(insert),
+            is_binding_generic,
+            catalog: Arc::new(context.catalog.clone()),
+            writer,
+            maker,
+            format,
+            bound,
+            keys,
+            is_admitted: false,
+            held_bytes,
+        };
         self.open_mut()?.inserts_mut().run = Some(Box::new(run));
         Ok(outcome)
     }
@@ -122,7 +142,9 @@ impl Session {
                 {
                     let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
                     self.open_mut()?.inserts_mut().run = Some(run);
-                    return Ok(Some(outcome));
+                    if outcome.is_some() {
+                        return Ok(outcome);
+                    }
                 }
             }
             Statement::Change(_) => open.inserts_mut().has_inserted = false,
@@ -134,7 +156,7 @@ impl Session {
                 }
             }
         }
-        if open.inserts().run.is_some() {
+        if self.open_mut()?.inserts().run.is_some() {
             Box::pin(self.end_run(false)).await?;
         }
         Ok(None)
@@ -208,24 +230,35 @@ impl Session {
         Some(run)
     }
 
+    /// `None` if the statement needs a snapshot of its own.
     async fn add_to_run(
         &mut self,
         run: &mut InsertRun,
-        insert: &Insert,
+        statement: &Insert,
         values: &Values,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Option<Outcome>, SqlError> {
+        let catalog = Arc::clone(&run.catalog);
+        let context = WriteContext::new(&catalog, parameters, cancel);
+        let insert =
+            if run.is_binding_generic && statement.returning == run.first.returning && run.maker.reads_directly(values)
+            {
+                Arc::clone(&run.first_bound)
+            } else {
+                match self.planning_in(&context).with_parameters(parameters).bind_insert(statement)?.main {
+                    BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
+                    _ => return Ok(None),
+                }
+            };
         self.make_room(run).await?;
-        if !run.writer.table.generated.is_empty() {
-            given_by_values(&run.writer.table, insert, values)?;
-        }
         run.gather()?;
         run.writer.cancel = cancel.clone();
-        let batch = self.rows_of_values(&run.writer, &run.maker, values, 0..values.rows, parameters).await?;
+        let computed = self.compute_cells(insert.source.cells(), &context).await?;
+        let batch = self.rows_of_values(&run.maker, values, 0..values.rows, &computed, &context)?;
         run.held_bytes += batch.get_array_memory_size();
         self.hold(&mut run.writer, batch).await?;
-        self.inserted(&mut run.writer, insert, parameters).await
+        self.inserted(&mut run.writer, &insert, &context).await.map(Some)
     }
 
     async fn make_room(&mut self, run: &mut InsertRun) -> Result<(), SqlError> {
@@ -278,17 +311,18 @@ impl InsertRun {
         let shape =
             |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
         let is_alike = || {
-            insert.table == self.first.table
+            insert.target == self.first.target
                 && insert.columns == self.first.columns
                 && values.width == self.maker.given.len()
                 && shape(insert) == shape(&self.first)
-                && self.maker.may_share(&self.writer.catalog, insert, values)
         };
         (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
     }
 
     fn takes_batch(&self, insert: &Arc<Insert>, view: &CatalogView) -> bool {
-        values_for_run(insert).is_some_and(|values| self.fits(insert, values, view))
+        // Only the binder could tell whether the expressions of another statement call a routine.
+        let is_known = |values| Arc::ptr_eq(insert, &self.first) || self.maker.reads_directly(values);
+        values_for_run(insert).is_some_and(|values| self.fits(insert, values, view) && is_known(values))
             && self.writer.checks_only_keys()
             && self.writer.table.generated.is_empty()
     }
@@ -303,11 +337,8 @@ impl InsertRun {
     }
 }
 
-/// The VALUES of an INSERT that reads no rows. Others would miss the held ones.
+/// The VALUES of an INSERT whose form allows a run. DO UPDATE would miss the held rows.
 fn values_for_run(insert: &Insert) -> Option<&Values> {
-    let InsertSource::Values(values) = &insert.source else { return None };
-    let reads = values.has_query
-        || insert.returning.as_ref().is_some_and(Returning::has_query)
-        || insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
-    (!reads && values.rows <= STATEMENT_ROWS_MAX).then_some(values)
+    let updates = insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
+    insert.simple_values().filter(|values| !updates && values.rows <= STATEMENT_ROWS_MAX)
 }

@@ -6,23 +6,20 @@ use std::sync::Arc;
 use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::Int64Type;
-use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
-use meridian_planner_syntax::statements::locking::{LockingQuery, RowWait};
+use meridian_planner_binder::statement::{BoundLock, RowWait};
 use meridian_proto::catalog::Table;
-use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
     SERIALIZATION_FAILURE,
 };
-use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::ConstraintChecker;
 use super::table_writer::commit_own;
 use super::update_delete::whole_rows;
+use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -38,34 +35,21 @@ struct Candidates {
 }
 
 impl Session {
-    pub(crate) async fn select_locked(
+    pub(super) async fn select_locked(
         &mut self,
-        query: &LockingQuery,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        query: &BoundLock,
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("SELECT FOR UPDATE")?;
-        let snapshot = self.snapshot_to_lock_rows(query, cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
-        let mut locked = Vec::new();
-        for target in &query.targets {
-            let table = catalog.target(&target.name)?;
-            catalog.check_table(&table, Privileges::UPDATE)?;
-            // The transaction has locked such a table as a whole.
-            if !has_hidden(&table) {
-                locked.push((target, table));
-            }
-        }
-        let PlannedQuery { mut columns, plan, .. } =
-            self.plan_by(&catalog, self.environment(), &query.rows(&locked), parameters, cancel).await?;
-        let tables: Vec<Arc<Table>> = locked.into_iter().map(|(_, table)| table).collect();
-        let width = columns.len() - tables.iter().map(|table| table.schema.columns.len()).sum::<usize>();
-        let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
+        let WriteContext { catalog, cancel, .. } = *context;
+        let width = query.width;
+        let PlannedQuery { mut columns, plan, .. } = self.plan_output(&query.rows, context).await?;
+        let (offset, limit) = self.window(query, context).await?;
         let (schema, plan) = (plan.schema(), self.watched.note(plan)?);
         let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
-        let candidates = Candidates { rows, width, tables, snapshot };
+        let candidates = Candidates { rows, width, tables: query.locked.clone(), snapshot };
         let skips_changed = !self.keeps_snapshot();
-        let mut checker = self.checker(None, &catalog, candidates.snapshot.command, cancel);
+        let mut checker = self.checker(None, catalog, candidates.snapshot.command, cancel);
         checker.is_shared = query.is_shared;
         if query.wait != RowWait::Wait {
             checker.wait = LockWait::No;
@@ -81,16 +65,10 @@ impl Session {
     }
 
     /// OFFSET and LIMIT of SKIP LOCKED.
-    async fn window(
-        &self,
-        query: &LockingQuery,
-        catalog: &StatementCatalog,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<(usize, usize), SqlError> {
+    async fn window(&self, query: &BoundLock, context: &WriteContext<'_>) -> Result<(usize, usize), SqlError> {
         let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
-        let PlannedQuery { plan, .. } = self.plan_by(catalog, self.environment(), window, parameters, cancel).await?;
-        let row = self.all_rows(plan, cancel).await?;
+        let PlannedQuery { plan, .. } = self.plan_output(window, context).await?;
+        let row = self.all_rows(plan, context.cancel).await?;
         let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
             let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
             value

@@ -1,130 +1,121 @@
-//! MERGE. All WHEN clauses read the same snapshot. Then rows are deleted, updated and inserted, in this order.
+//! MERGE. Its join runs once, and is stored. Then rows are deleted, updated and inserted, in this order.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
-use datafusion::scalar::ScalarValue;
+use arrow::array::Int32Array;
+use arrow::compute::kernels::cmp::neq;
+use arrow::compute::{concat_batches, filter_record_batch};
+use futures::StreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::InsertSource;
-use meridian_planner_syntax::statements::merge::{Merge, STORED_SOURCE};
-use meridian_proto::SqlType;
-use meridian_proto::object::TriggerEvent;
-use tokio_util::sync::CancellationToken;
+use meridian_planner_binder::statement::{BoundMerge, NO_ACTION};
+use meridian_planner_logical::spool::SpooledRows;
+use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::rules::cte_inputs::for_buffer;
+use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::constraint_checker::may_have_twins;
-use super::decisions::twice;
-use super::insert::BATCH_ROWS;
-use super::rows::RowMaker;
 use super::update_delete::hashes_of_rows;
-use crate::dispatch::{Described, learn_all, or_texts};
+use super::write_context::WriteContext;
 use crate::routines::Write;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::cancellable;
 
 impl Session {
-    pub(crate) async fn merge(
+    pub(super) async fn merge(
         &mut self,
-        merge: &Merge,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        merge: &BoundMerge,
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
         let scope = self.begin_parts()?;
-        let outcome = self.merge_clauses(merge, parameters, cancel).await;
-        self.results.retain(|(name, _)| name != STORED_SOURCE);
-        self.end_parts(scope, outcome, cancel).await
+        let outcome = self.merge_actions(merge, context, snapshot).await;
+        self.end_parts(scope, outcome, context.cancel).await
     }
 
-    async fn merge_clauses(
+    async fn merge_actions(
         &mut self,
-        merge: &Merge,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        merge: &BoundMerge,
+        context: &WriteContext<'_>,
+        mut snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("MERGE")?;
-        let (snapshot, catalog) = self.snapshot_to_write(&merge.table, cancel).await?;
-        let source = merge.source()?;
-        let mut stored = None;
-        if self.clauses_may_disagree(merge, &source, &catalog, parameters) {
-            let changed = Some(catalog.target(&merge.table)?.id);
-            Box::pin(self.spool_query(STORED_SOURCE, &source, &catalog, changed, parameters, cancel)).await?;
-            stored = Some(Box::new(merge.with_stored_source()?));
+        for change in &merge.matched {
+            self.begin_write(context.catalog, &merge.table, Write::Change(change)).await?;
         }
-        let merge = stored.as_deref().unwrap_or(merge);
-        let mut decisions =
-            Box::pin(self.decide(merge, &self.statement_catalog(&snapshot), parameters, cancel)).await?;
-        let matched = decisions.as_mut().map(|of| std::mem::take(&mut of.matched));
-        let mut count = self.merge_matched(merge, matched, &snapshot, parameters, cancel).await?;
-        for (clause, (insert, defaults)) in merge.unmatched.iter().enumerate() {
-            let InsertSource::Query(query) = &insert.source else { continue };
-            let mut writer = self.writer_for(insert, parameters, cancel).await?;
-            writer.catalog = self.statement_catalog(&snapshot);
-            self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
-            match decisions.as_ref().map(|of| &of.unmatched[clause]) {
-                None => self.insert_query(&mut writer, insert, query, defaults, parameters).await?,
-                Some((given, rows)) => {
-                    let maker =
-                        RowMaker::new(Arc::clone(&writer.table), given.clone(), &self.planning(&writer.catalog))?;
-                    let maker = self.for_triggers(maker, TriggerEvent::Insert);
-                    for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
-                        let rows = rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start));
-                        self.send(&mut writer, maker.complete(rows.columns(), rows.num_rows())?).await?;
-                    }
-                }
-            }
+        let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
+        let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
+        for insert in &merge.unmatched {
+            let Some(rows) = insert.source.query() else { continue };
+            // The keys are checked with a later command, which sees the earlier actions.
+            let snapshot = self.statement_snapshot(context.cancel).await?;
+            let mut writer = self.writer_for(insert, context, snapshot)?;
+            self.begin_write(context.catalog, &merge.table, Write::Insert(insert)).await?;
+            self.insert_query(&mut writer, rows, &insert.given, context).await?;
             count += self.finish(writer).await?;
         }
         Ok(Outcome::Done { tag: format!("MERGE {count}") })
     }
 
+    /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.
+    async fn spool_join(&mut self, merge: &BoundMerge, context: &WriteContext<'_>) -> Result<SpooledRows, SqlError> {
+        let plan = self.plan_output(&merge.join, context).await?.plan;
+        let plan = for_buffer(self.watched.note(plan)?);
+        let schema = plan.schema();
+        let changed = (!merge.matched.is_empty()).then_some(merge.table.id);
+        let rows = self.start_plan(plan, changed, context.cancel).await?.map(|batch| {
+            let batch = batch?;
+            let has_action = neq(batch.column(batch.num_columns() - 1), &Int32Array::new_scalar(NO_ACTION))?;
+            Ok(filter_record_batch(&batch, &has_action)?)
+        });
+        let tasks = self.gateway.tasks_for(Texts::None);
+        cancellable(context.cancel, SpooledRows::store(rows.boxed(), &schema, tasks)).await
+    }
+
     async fn merge_matched(
         &mut self,
-        merge: &Merge,
-        decided: Option<Vec<RecordBatch>>,
-        snapshot: &StatementSnapshot,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        merge: &BoundMerge,
+        context: &WriteContext<'_>,
+        snapshot: &mut StatementSnapshot,
     ) -> Result<u64, SqlError> {
-        let catalog = self.statement_catalog(snapshot);
-        let snapshot = &mut snapshot.clone();
-        let table = catalog.target(&merge.table)?;
-        let (mut found, mut affected) = (Vec::new(), HashSet::new());
-        let is_volatile = decided.is_some();
-        let mut decided = decided.into_iter().flatten();
+        let WriteContext { catalog, cancel, .. } = *context;
+        let table = &merge.table;
+        let mut found = Vec::new();
+        let mut affected = HashSet::new();
+        let mut seen = Some(HashSet::new());
         for change in &merge.matched {
-            let mut search = self.search(change, decided.next(), &catalog, parameters, cancel).await?;
+            let mut search = self.search(change, context).await?;
+            search.seen = seen;
             let changed = search.next_portion(usize::MAX).await?;
-            // Equal rows match alike unless a condition is volatile. So a hash in two clauses is a row in both.
-            let hashes = hashes_of_rows(&table, &changed.gone)?;
-            if search.has_repeated || !is_volatile && hashes.iter().any(|hash| affected.contains(hash)) {
-                return Err(twice());
+            if search.has_repeated {
+                return Err(SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+                    .with_hint("Ensure that not more than one source row matches any one target row."));
             }
-            affected.extend(hashes);
+            seen = search.seen;
+            affected.extend(hashes_of_rows(table, &changed.gone)?);
             found.push(changed);
         }
         let (mut deleted, mut updated, affected) = (Vec::new(), Vec::new(), Arc::new(affected));
         for (change, changed) in merge.matched.iter().zip(found) {
-            let changed = self.before_clause(&table, changed, &affected, snapshot).await?;
-            if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
+            let changed = self.before_clause(table, changed, &affected, snapshot).await?;
+            if change.assigned.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
             let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
             let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
-            let spares_twins = is_volatile && may_have_twins(&table)
+            let spares_twins = merge.is_volatile && may_have_twins(table)
                 || parts.iter().any(|part| part.splits_twins)
-                || self.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(&table));
-            let mut checker = self.checker(None, &catalog, command, cancel);
+                || self.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
+            let mut checker = self.checker(None, catalog, command, cancel);
             let applied = async {
                 let snapshot = match spares_twins {
-                    true => Box::pin(checker.spare_twins_of(&table, &gone, snapshot)).await?,
+                    true => Box::pin(checker.spare_twins_of(table, &gone, snapshot)).await?,
                     false => snapshot.clone(),
                 };
-                checker.apply(&table, gone, come, &snapshot).await
+                checker.apply(table, gone, come, &snapshot).await
             };
             let applied = applied.await;
             command = checker.command;
@@ -132,23 +123,5 @@ impl Session {
             applied?;
         }
         Ok(count)
-    }
-
-    pub(crate) fn describe_merge(
-        &self,
-        catalog: &StatementCatalog,
-        merge: &Merge,
-        known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
-        let mut known = known.to_vec();
-        for change in &merge.matched {
-            let (found, _) = self.describe_change(catalog, change, &known)?;
-            learn_all(&mut known, found);
-        }
-        for (insert, defaults) in &merge.unmatched {
-            let (found, _) = self.describe_insert(catalog, insert, defaults, &known)?;
-            learn_all(&mut known, found);
-        }
-        Ok((or_texts(known), None))
     }
 }

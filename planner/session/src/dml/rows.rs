@@ -19,15 +19,13 @@ use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::with_type;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::statement::BoundInsert;
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::{Assignment, Planning};
-use meridian_planner_syntax::statement::Insert;
 use meridian_planner_syntax::statements::constraints::columns_in;
-use meridian_planner_syntax::statements::insert_values::Values;
-use meridian_planner_syntax::statements::update_delete::is_default;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
@@ -35,10 +33,7 @@ use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{
-    CHECK_VIOLATION, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION, NOT_NULL_VIOLATION,
-    UNDEFINED_COLUMN,
-};
+use meridian_proto::sqlstate::{CHECK_VIOLATION, INVALID_OBJECT_DEFINITION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ColumnId, SqlType};
@@ -53,8 +48,6 @@ pub(crate) struct RowMaker {
     /// Positions in the table of the provided columns, in the statement's order.
     pub given: Vec<usize>,
     sources: Vec<Source>,
-    /// DEFAULT of each column of the table, which may be that of its domain.
-    pub defaults: Vec<Option<String>>,
     condition: Option<CopyCondition>,
     checks: Vec<Check>,
     /// Positions of the columns with enum types.
@@ -79,53 +72,11 @@ enum Source {
     Null,
 }
 
-/// Positions of the named columns. Without names, all positions in table order.
-pub(crate) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>, SqlError> {
-    if columns.is_empty() {
-        return Ok((0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count()).collect());
-    }
-    let mut positions = Vec::with_capacity(columns.len());
-    for name in columns {
-        let position = table.schema.position(name).ok_or_else(|| {
-            let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            SqlError::new(UNDEFINED_COLUMN, message)
-        })?;
-        if positions.contains(&position) {
-            return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
-        }
-        positions.push(position);
-    }
-    Ok(positions)
-}
-
-/// Refuses assignments to generated columns, other than DEFAULT.
-pub(crate) fn check_updatable(table: &Table, values: &[(String, ast::Expr)]) -> Result<(), SqlError> {
-    for (name, value) in values {
-        let column = &table.schema.columns[positions(table, std::slice::from_ref(name))?[0]];
-        if let Some(detail) = why_generated(table, column, false).filter(|_| !is_default(value)) {
-            return Err(SqlError::new(GENERATED_ALWAYS, format!("column \"{name}\" can only be updated to DEFAULT"))
-                .with_detail(detail));
-        }
-    }
-    Ok(())
-}
-
-/// The reason for which a column takes no values. `overrides`: identity columns do.
-pub(crate) fn why_generated(table: &Table, column: &Column, overrides: bool) -> Option<String> {
-    let what = match table.generated(column.id)? {
-        GeneratedKind::Stored(_) => "a generated column",
-        GeneratedKind::Identity { is_always: true } if !overrides => "an identity column defined as GENERATED ALWAYS",
-        GeneratedKind::Identity { .. } => return None,
-    };
-    Some(format!("Column \"{}\" is {what}.", column.name))
-}
-
 impl RowMaker {
     /// `given` are the positions of the columns that the statement provides.
     pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &Planning) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
         let columns = &with_domain_defaults(&table, planning).schema.columns;
-        let defaults = columns.iter().map(|column| column.default.clone()).collect();
         for (position, column) in columns.iter().enumerate() {
             if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
                 sources.push(Source::Stored(stored(&table, column, text, planning)?));
@@ -153,7 +104,6 @@ impl RowMaker {
             table,
             given,
             sources,
-            defaults,
             condition: None,
             checks,
             enums,
@@ -163,9 +113,14 @@ impl RowMaker {
         })
     }
 
-    /// Whether an INSERT may share this maker and a snapshot with others. A routine would miss their rows.
-    pub(crate) fn may_share(&self, catalog: &StatementCatalog, insert: &Insert, values: &Values) -> bool {
-        !self.is_tied_to_statement && !catalog.insert_may_run_code(insert, values, &self.defaults, &self.given)
+    /// Whether an INSERT may share this maker and a snapshot with others. A routine or a query would miss their rows.
+    pub(crate) fn may_share(&self, insert: &BoundInsert) -> bool {
+        let is_self_contained = |rows: &OutputQuery| {
+            rows.is_scalar()
+                && !rows.calls_routine()
+                && !rows.calls(&|function| session::changes_settings(&function.name))
+        };
+        !self.is_tied_to_statement && insert.source.query().is_none() && insert.queries().all(is_self_contained)
     }
 
     /// Whether a provided NULL is the only reason for which a row can be refused.
@@ -399,7 +354,7 @@ pub(crate) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError
 }
 
 /// The table with the default of its domain for each column that has none of its own.
-pub(crate) fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Table> {
+fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Table> {
     let inherits = |column: &Column| column.default.is_none() && column.domain_oid().is_some();
     if !table.schema.columns.iter().any(inherits) {
         return Cow::Borrowed(table);
@@ -427,10 +382,6 @@ pub(crate) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlT
     let value = planning.folded(value.expr)?;
     let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;
     Ok(with_type(value, &column.sql_type)?)
-}
-
-pub(crate) fn columns_at<'a>(table: &'a Table, positions: &[usize]) -> Vec<&'a Column> {
-    positions.iter().map(|position| &table.schema.columns[*position]).collect()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 
 mod shippable;
 pub(crate) mod broadcast;
-mod explain;
 mod pushed;
 
 use std::collections::HashSet;
@@ -17,63 +16,41 @@ use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_client::cluster::twins::Twins;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, RowStream};
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
-use meridian_planner_logical::plan::{Assignment, Planned, Planning};
+use meridian_planner_binder::statement::BoundChange;
+use meridian_planner_logical::spool::numbered_fields;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_syntax::statements::constraints::is_computed_from;
-use meridian_planner_syntax::statements::returning::Returning;
-use meridian_planner_syntax::statements::update_delete::{Change, STORED, has_query, is_default, value_name};
+use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::object::TriggerEvent;
-use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use meridian_proto::{ColumnId, SqlType};
-use sqlparser::ast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
 use super::constraint_checker::{ReplacedFilter, has_references, may_have_twins};
-use super::kept::Kept;
-use super::returning::Written;
-use super::rows::{RowMaker, check_updatable, columns_at};
+use super::rows::RowMaker;
 use super::table_writer::commit_own;
+use super::write_context::{CacheLookup, WriteContext};
 use crate::ddl::constraints::referring;
-use crate::dispatch::Described;
-use crate::plan_cache::OfChange;
-use crate::query::columns::field_of;
 use crate::query::explain::ChangePlan;
-use crate::query::learn_of;
 use crate::routines::Write;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::stream::ready;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
 
-/// An UPDATE or DELETE that its role may run.
-struct Asked<'a> {
-    change: &'a Change,
-    table: Arc<Table>,
-    catalog: &'a StatementCatalog,
-    parameters: &'a [ScalarValue],
-    cancel: &'a CancellationToken,
-}
-
 pub(crate) struct Ran {
-    outcome: Outcome,
+    pub outcome: Outcome,
     pub row_count: u64,
     pub plan: ChangePlan,
     pub planning: Duration,
@@ -92,7 +69,7 @@ struct SearchPlan {
     carried: Range<usize>,
     /// The table's columns and the carried ones.
     written: SchemaRef,
-    returning: Option<Returning>,
+    has_returning: bool,
     /// Whether the query may return only some of several equal rows.
     spares_twins: bool,
     /// Whether the query came from the plan cache.
@@ -105,7 +82,7 @@ pub(crate) struct Search {
     rows: RowStream,
     plan: SearchPlan,
     /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
-    seen: Option<HashSet<u128>>,
+    pub seen: Option<HashSet<u128>>,
     is_numbered: bool,
     /// Rows that earlier steps of the statement have replaced.
     replaced: Option<ReplacedFilter>,
@@ -125,42 +102,36 @@ pub(crate) struct Changed {
 }
 
 impl Session {
-    pub(crate) async fn change(
-        &mut self,
-        change: &Change,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        Ok(self.run_change(change, parameters, cancel).await?.outcome)
-    }
-
     pub(crate) async fn run_change(
         &mut self,
-        change: &Change,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
     ) -> Result<Ran, SqlError> {
         let started = Instant::now();
-        self.check_may_write(change.tag())?;
-        let (snapshot, catalog) = self.snapshot_to_write(&change.target.name, cancel).await?;
-        let asked = self.check_change(change, &catalog, parameters, cancel)?;
-        self.begin_write(&catalog, &asked.table, Write::Change(change)).await?;
-        let (mut found, mut way) = Box::pin(self.plan_change(&asked)).await?;
+        let cancel = context.cancel;
+        self.begin_write(context.catalog, &change.table, Write::Change(change)).await?;
+        let (mut found, mut way) = Box::pin(self.plan_change(change, context)).await?;
         let planning = started.elapsed();
         if let Ok(pushed) = &mut way
             && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
         {
             // A plan cannot run twice, and the sides of this one have run.
-            (found, way) = (Box::pin(self.plan_search(&asked, change.is_numbered(&asked.table))).await?, Err(detour));
+            (found, way) = (Box::pin(self.plan_search(change, context, change.needs_numbers())).await?, Err(detour));
         }
         let plan = self.shown_plan(&mut found, &way, cancel)?;
         let (row_count, returned) = match way {
             Ok(pushed) => {
-                let (rows, returned) = Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?;
-                self.gateway.activity.usage.note_change(&asked.table, rows, change.values.as_ref().map_or(0, |_| rows));
+                let (rows, returned) =
+                    Box::pin(self.change_on_nodes(change, context, &found, &pushed, snapshot)).await?;
+                self.gateway.activity.usage.note_change(
+                    &change.table,
+                    rows,
+                    change.assigned.as_ref().map_or(0, |_| rows),
+                );
                 (rows, returned)
             }
-            Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
+            Err(_) => Box::pin(self.change_here(change, context, found, snapshot)).await?,
         };
         let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
         Ok(Ran { outcome, row_count, plan, planning })
@@ -169,13 +140,15 @@ impl Session {
     /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
     async fn change_here(
         &mut self,
-        asked: &Asked<'_>,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
         found: SearchPlan,
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
-        let Asked { change, ref table, catalog, parameters, cancel } = *asked;
+        let WriteContext { catalog, cancel, .. } = *context;
+        let table = &change.table;
         let is_single = found.query.is::<KeyedExec>() && !self.code.is_firing();
-        let mut search = self.start_search(asked, found).await?;
+        let mut search = self.start_search(change, context, found).await?;
         let mut twins = self.twins_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
@@ -184,15 +157,14 @@ impl Session {
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
             || catalog.has_triggers(table.id)
-            || touches_keys && (change.values.is_some() || !referring(catalog, table.id).is_empty());
+            || touches_keys && (change.assigned.is_some() || !referring(catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
             let Changed { gone, come, written, splits_twins } =
                 self.before_change(table, changed, &mut snapshot).await?;
-            if let Some(returning) = &search.plan.returning {
-                let written = Written { table, rows: written, catalog };
-                outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
+            if let Some(returning) = &change.returning {
+                outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
             count += gone.num_rows() as u64;
             // Triggers get all rows in one portion.
@@ -235,76 +207,66 @@ impl Session {
         })
     }
 
-    /// Starts the query for the rows to change, unless its rows are `decided` already.
-    pub(crate) async fn search(
+    /// Starts the query for the rows to change.
+    pub(super) async fn search(
         &mut self,
-        change: &Change,
-        decided: Option<RecordBatch>,
-        catalog: &StatementCatalog,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
     ) -> Result<Search, SqlError> {
-        let asked = self.check_change(change, catalog, parameters, cancel)?;
-        self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
-        let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
-        self.make_ready(&mut found, cancel)?;
-        match decided {
-            Some(rows) => Ok(self.search_in(&asked, found, ready(rows))),
-            None => self.start_search(&asked, found).await,
-        }
+        let mut found = self.plan_search(change, context, change.needs_numbers()).await?;
+        self.make_ready(&mut found, context.cancel)?;
+        self.start_search(change, context, found).await
     }
 
-    fn check_change<'a>(
+    /// Plans an UPDATE or DELETE for EXPLAIN, without running it.
+    pub(crate) async fn plan_of_change(
         &self,
-        change: &'a Change,
-        catalog: &'a StatementCatalog,
-        parameters: &'a [ScalarValue],
-        cancel: &'a CancellationToken,
-    ) -> Result<Asked<'a>, SqlError> {
-        let table = catalog.target(&change.target.name)?;
-        self.check_unclaimed(&catalog.view)?;
-        catalog.check_table(&table, if change.values.is_some() { Privileges::UPDATE } else { Privileges::DELETE })?;
-        check_updatable(&table, change.values.as_deref().unwrap_or_default())?;
-        Ok(Asked { change, table, catalog, parameters, cancel })
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+    ) -> Result<ChangePlan, SqlError> {
+        let (mut found, way) = self.plan_change(change, context).await?;
+        self.shown_plan(&mut found, &way, context.cancel)
     }
 
-    async fn plan_search(&self, asked: &Asked<'_>, is_numbered: bool) -> Result<SearchPlan, SqlError> {
-        let Asked { change, catalog, parameters, cancel, .. } = *asked;
-        let (table, values) = (Arc::clone(&asked.table), change.values.as_deref().unwrap_or_default());
-        let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
-        let catalog = with_stored(catalog, &table);
-        let planning = self.planning(&catalog).with_parameters(parameters);
-        let (query, returning, carried) = queries(change, &table, &catalog, &planning, is_numbered)?;
-        let columns = columns_at(&table, &computed);
-        let assignment = Assignment { clause: Clause::Update, columns: &columns, first: table.schema.columns.len() };
-        let kept = match reads_only_its_target(change) {
-            true => {
-                Box::pin(self.kept_query(OfChange { tree: &query, assignment }, asked.catalog, parameters, cancel))
-                    .await?
-            }
-            false => Kept::None,
-        };
-        let is_ready = matches!(kept, Kept::Plan(_));
-        let (query, written, spares_twins, was_kept) = if let Kept::Plan(planned) = kept {
-            (planned.plan, table.schema.arrow(), false, planned.was_kept)
+    async fn plan_search(
+        &self,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+        is_numbered: bool,
+    ) -> Result<SearchPlan, SqlError> {
+        let table = &change.table;
+        let planning = self.planning_in(context);
+        let lookup = Box::pin(self.cached_plan(&change.rows, context)).await?;
+        let is_ready = matches!(lookup, CacheLookup::Found(_));
+        let (query, spares_twins, was_kept) = if let CacheLookup::Found(planned) = lookup {
+            (planned.plan, false, planned.was_kept)
         } else {
-            let plan = valued(&planning, &query, &table, carried.end, &computed)?;
-            let written = written_schema(&table, &plan, carried.clone());
-            let plan = planning.optimize(plan)?;
-            let spares_twins = may_have_twins(&table) && picks_by_chance(&plan)?;
-            let query = self.uncut_plan(&plan, cancel).await?;
-            if let Kept::Failed(fingerprint) = kept {
-                self.gateway.plans.note_failure(&fingerprint);
+            let numbered = is_numbered.then(|| change.numbered_rows());
+            let plan =
+                planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
+            let spares_twins = may_have_twins(table) && picks_by_chance(&plan)?;
+            let query = self.uncut_plan(&plan, context.cancel).await?;
+            if let CacheLookup::Failed(fingerprint) = lookup {
+                self.gateway.plans.note_failure(fingerprint);
             }
-            (query, written, spares_twins, false)
+            (query, spares_twins, false)
         };
-        let is_reset = |position: &usize| {
-            values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
-        };
-        let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
-        let maker = change.values.as_ref().map(|_| RowMaker::new(Arc::clone(&table), given, &planning)).transpose()?;
-        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
-        Ok(SearchPlan { query, is_ready, maker, computed, carried, written, returning, spares_twins, was_kept })
+        let width = table.schema.columns.len();
+        let first_carried = width + usize::from(is_numbered);
+        let carried = first_carried..first_carried + change.carried_count;
+        let mut written = table.schema.arrow();
+        if !carried.is_empty() {
+            let carried = numbered_fields(&query.schema().fields()[carried.clone()]);
+            written = Arc::new(Schema::new([&written.fields()[..], &carried.fields()[..]].concat()));
+        }
+        let computed = change.computed.clone();
+        let maker = change.assigned.as_ref().map(|assigned| {
+            let given = (0..width).filter(|position| !assigned.contains(position) || computed.contains(position));
+            RowMaker::new(Arc::clone(table), given.collect(), &planning)
+        });
+        let maker = maker.transpose()?.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let has_returning = change.returning.is_some();
+        Ok(SearchPlan { query, is_ready, maker, computed, carried, written, has_returning, spares_twins, was_kept })
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
@@ -333,53 +295,31 @@ impl Session {
         Ok(())
     }
 
-    async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
+    async fn start_search(
+        &mut self,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+        found: SearchPlan,
+    ) -> Result<Search, SqlError> {
         let query = self.watched.note(Arc::clone(&found.query))?;
-        let rows = self.start_plan(query, Some(asked.table.id), asked.cancel).await?;
-        Ok(self.search_in(asked, found, rows))
-    }
-
-    fn search_in(&self, asked: &Asked<'_>, found: SearchPlan, rows: RowStream) -> Search {
-        let (change, table) = (asked.change, Arc::clone(&asked.table));
-        let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
+        let rows = self.start_plan(query, Some(change.table.id), context.cancel).await?;
         let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
-        Search {
-            table,
+        Ok(Search {
+            table: Arc::clone(&change.table),
             rows,
             plan: found,
-            seen,
-            is_numbered,
+            seen: change.is_joined.then(HashSet::new),
+            is_numbered: change.needs_numbers(),
             replaced: self
                 .transaction
                 .as_ref()
                 .filter(|open| open.pinned().is_some())
                 .and_then(|open| open.replaced())
-                .map(|replaced| replaced.filter_for(&asked.table)),
+                .map(|replaced| replaced.filter_for(&change.table)),
             has_repeated: false,
             is_done: false,
             memory,
-        }
-    }
-
-    /// Describes an UPDATE or DELETE. A parameter that is a column's new value gets the column's type.
-    pub(crate) fn describe_change(
-        &self,
-        catalog: &StatementCatalog,
-        change: &Change,
-        known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
-        let (table, mut known) = (catalog.target(&change.target.name)?, known.to_vec());
-        let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
-        let catalog = &with_stored(catalog, &table);
-        let planning = self.planning(catalog).with_types(&known);
-        let (query, returning, carried) = queries(change, &table, catalog, &planning, false)?;
-        let schema = written_schema(&table, &valued(&planning, &query, &table, carried.end, &computed)?, carried);
-        learn_of(&planning, &mut known);
-        self.describe_returning(
-            returning.as_ref(),
-            Written { table: &table, rows: RecordBatch::new_empty(schema), catalog },
-            known,
-        )
+        })
     }
 }
 
@@ -413,7 +353,7 @@ impl Search {
         let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
         let written = concat_batches(
             &self.plan.written,
-            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.returning.is_some()),
+            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.has_returning),
         )?;
         let come = if self.plan.maker.is_some() {
             written.project(&(0..width).collect::<Vec<_>>())?
@@ -451,11 +391,6 @@ impl Search {
     }
 }
 
-fn reads_only_its_target(change: &Change) -> bool {
-    let mut expressions = change.selection.iter().chain(change.computed().map(|(_, value)| value));
-    change.with.is_none() && change.others.is_empty() && !expressions.any(has_query)
-}
-
 /// Whether a volatile function may have a say in which rows the query returns.
 fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
     match plan {
@@ -464,37 +399,8 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
     }
 }
 
-/// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.
-pub(crate) fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
-    if has_hidden(table) { catalog.with_result(STORED, catalog.stored_rows(table)) } else { catalog.clone() }
-}
-
-/// The query for the rows, RETURNING, and the positions of the columns that the query carries for RETURNING.
-fn queries(
-    change: &Change,
-    table: &Table,
-    catalog: &StatementCatalog,
-    planning: &Planning,
-    is_numbered: bool,
-) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
-    let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
-    if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
-        let columns_of = |query: &ast::Query| Ok(planning.bind(query)?.names);
-        (*returning, carried) = returning
-            .joined(table, &change.others, &columns_of, &|name| catalog.namespace_of(name).map(str::to_owned))?;
-    }
-    let first = table.schema.columns.len() + usize::from(is_numbered);
-    Ok((change.rows(table, &carried, is_numbered)?, returning, first..first + carried.len()))
-}
-
-fn written_schema(table: &Table, planned: &Planned, carried: Range<usize>) -> SchemaRef {
-    let field = |at: usize| field_of(&planned.columns[at], planned.plan.schema().field(at).data_type());
-    let carried = carried.enumerate().map(|(index, at)| field(at).with_name(value_name(index).value));
-    Arc::new(Schema::new(table.schema.columns.iter().map(Column::field).chain(carried).collect::<Vec<_>>()))
-}
-
 /// Whether the change may affect a key or a foreign key.
-fn touches_keys(change: &Change, table: &Table) -> bool {
+fn touches_keys(change: &BoundChange, table: &Table) -> bool {
     let reads_changed = |key: &Key| {
         !key.is_plain()
             && table.schema.columns.iter().any(|of| may_change(change, table, of.id) && is_computed_from(key, &of.name))
@@ -503,21 +409,10 @@ fn touches_keys(change: &Change, table: &Table) -> bool {
     keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
 }
 
-fn may_change(change: &Change, table: &Table, id: ColumnId) -> bool {
-    let is_set = |(name, _): &(String, _)| table.schema.column(id).is_some_and(|column| column.name == *name);
+fn may_change(change: &BoundChange, table: &Table, id: ColumnId) -> bool {
+    let is_set = |position: &usize| table.schema.columns[*position].id == id;
     matches!(table.generated(id), Some(GeneratedKind::Stored(_)))
-        || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
-}
-
-/// Plans a query whose columns from `first` on are new values for the table's columns `given`.
-pub(crate) fn valued(
-    planning: &Planning<'_>,
-    query: &ast::Query,
-    table: &Table,
-    first: usize,
-    given: &[usize],
-) -> Result<Planned, SqlError> {
-    planning.assigned(query, Assignment { clause: Clause::Update, columns: &columns_at(table, given), first })
+        || change.assigned.as_ref().is_none_or(|values| values.iter().any(is_set))
 }
 
 pub(crate) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {

@@ -8,121 +8,101 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::DFSchema;
-use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
 use meridian_planner_base::error::SqlError;
-use sqlparser::ast;
+use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::statement::CellGroup;
 
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::assigned::without_cast;
-use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::texts::texts_of;
-use meridian_planner_syntax::routines::calls::calls_any;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
-use meridian_planner_syntax::statements::update_delete::has_query;
-use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
-use tokio_util::sync::CancellationToken;
 
 use super::rows::RowMaker;
-use super::table_writer::TableWriter;
+use super::write_context::WriteContext;
 use crate::session::Session;
 use crate::stream::cancellable;
-
-/// Maximum number of expressions in VALUES that are evaluated by one plan.
-const CELLS_PER_PLAN: usize = 500;
 
 /// Most expressions that are folded one by one. One plan is cheaper for more.
 const CELLS_FOLDED_MAX: usize = 64;
 
 /// Values of the cells that needed a plan, by row and column.
-type Computed = HashMap<(usize, usize), ScalarValue>;
+pub(super) type ComputedCells = HashMap<(usize, usize), ScalarValue>;
 
 impl Session {
     /// Whole rows for a range of the rows of VALUES.
-    pub(crate) async fn rows_of_values(
+    pub(super) fn rows_of_values(
         &self,
-        writer: &TableWriter,
         maker: &RowMaker,
         values: &Values,
         rows: Range<usize>,
-        parameters: &[ScalarValue],
+        computed: &ComputedCells,
+        context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
-        let (mut planned, mut computed) = (Vec::new(), Computed::new());
-        for row in rows.clone() {
-            for (index, position) in maker.given.iter().enumerate() {
-                let column = &maker.table.schema.columns[*position];
-                if !values.is_plain(row, index, &maker.types[*position]) {
-                    let default = || maker.defaults[*position].as_deref().map(parse_expression);
-                    let expr = values.expression(row, index).transpose().or_else(default).transpose()?;
-                    planned.extend(expr.map(|expr| ((row, index), column, expr)));
-                }
-                if planned.len() == CELLS_PER_PLAN {
-                    computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
-                    planned.clear();
-                }
-            }
-        }
-        if !planned.is_empty() {
-            computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
-        }
-        let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
+        let cells =
+            Cells { values, rows: rows.clone(), computed, parameters: context.parameters, format: self.format() };
         let columns = maker.given.iter().enumerate().map(|(index, position)| {
             let column = (&maker.table.schema.columns[*position], &maker.types[*position]);
-            cells.column(index, column, || self.planning(&writer.catalog))
+            cells.column(index, column, || self.planning_in(context))
         });
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
     }
 
-    async fn compute(
+    pub(super) async fn compute_cells(
         &self,
-        writer: &TableWriter,
-        cells: &[((usize, usize), &Column, ast::Expr)],
-        parameters: &[ScalarValue],
-    ) -> Result<Computed, SqlError> {
-        let plan = {
-            let planning = self.planning(&writer.catalog).with_parameters(parameters);
-            // The plan reports the errors. Binding a user's routine prepares its execution, so that is done once.
-            let folded = |(place, column, expr): &((usize, usize), &Column, ast::Expr)| {
-                let is_closed = !has_query(expr) && !calls_any(expr, &|name| writer.catalog.has_routine(name));
-                let to = Assignment::to(Clause::Values, std::slice::from_ref(column));
-                let value = is_closed.then(|| planning.value(expr, &DFSchema::empty(), to).ok())??;
-                Some((*place, planning.folded(value.expr).ok()??))
+        groups: &[CellGroup],
+        context: &WriteContext<'_>,
+    ) -> Result<ComputedCells, SqlError> {
+        let mut computed = ComputedCells::new();
+        for CellGroup { places, row } in groups {
+            let values = match self.folded_row(row, context) {
+                Some(values) => values,
+                None => Box::pin(self.evaluate_row(row, context)).await?,
             };
-            if let Some(computed) =
-                (cells.len() <= CELLS_FOLDED_MAX).then(|| cells.iter().map(folded).collect()).flatten()
-            {
-                return Ok(computed);
-            }
-            let (columns, values): (Vec<_>, Vec<_>) = cells.iter().map(|(_, column, expr)| (*column, expr)).unzip();
-            planning.optimize(planning.row(&values, Assignment::to(Clause::Values, &columns))?)?
-        };
-        let row = self.evaluate_row(&plan, &writer.cancel).await?;
-        cells
-            .iter()
-            .zip(row.columns())
-            .map(|((place, ..), array)| Ok((*place, ScalarValue::try_from_array(array, 0)?)))
-            .collect()
+            computed.extend(places.iter().copied().zip(values));
+        }
+        Ok(computed)
     }
 
-    async fn evaluate_row(&self, plan: &LogicalPlan, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
-        let plan = self.physical(plan, cancel).await?;
+    /// The plan reports the errors. Lowering a routine prepares its execution, and is done once.
+    fn folded_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Option<Vec<ScalarValue>> {
+        if row.uses.len() > CELLS_FOLDED_MAX || !row.is_scalar() || row.calls_routine() {
+            return None;
+        }
+        let planning = self.planning_in(context);
+        let values = planning.output_expressions(row, &DFSchema::empty()).ok()?;
+        values.into_iter().map(|value| planning.folded(value).ok()?).collect()
+    }
+
+    async fn evaluate_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Result<Vec<ScalarValue>, SqlError> {
+        let plan = self.plan_output(row, context).await?.plan;
         let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
-        let batches = cancellable(cancel, collect(plan, tasks)).await?;
+        let batches = cancellable(context.cancel, collect(plan, tasks)).await?;
         let row = batches.into_iter().find(|batch| batch.num_rows() == 1);
-        row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))
+        let row = row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))?;
+        row.columns().iter().map(|array| Ok(ScalarValue::try_from_array(array, 0)?)).collect()
+    }
+}
+
+impl RowMaker {
+    /// Whether all cells are read straight into their columns, so that none needs the binder.
+    pub(super) fn reads_directly(&self, values: &Values) -> bool {
+        let is_plain = |(index, position): (usize, &usize)| {
+            (0..values.rows).all(|row| values.is_plain(row, index, &self.types[*position]))
+        };
+        self.given.iter().enumerate().all(is_plain)
     }
 }
 
 struct Cells<'a> {
     values: &'a Values,
     rows: Range<usize>,
-    computed: Computed,
+    computed: &'a ComputedCells,
     parameters: &'a [ScalarValue],
     format: Format,
 }
@@ -199,11 +179,4 @@ impl Cells<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether the values call a user's routine.
-pub(crate) fn calls_code(catalog: &StatementCatalog, values: &Values) -> bool {
-    let is_routine = |name: &str| catalog.has_routine(name);
-    let mut cells = (0..values.rows).flat_map(|row| (0..values.width).map(move |column| values.cell(row, column)));
-    cells.any(|cell| matches!(cell, Cell::Expression(expr) if calls_any(expr.as_ref(), &is_routine)))
 }

@@ -1,79 +1,76 @@
-//! Statements with parts that write or lock rows. The parts run one after the other at one snapshot, and see one
-//! another only through their results, as in PostgreSQL.
+//! Statements with several parts. The parts run one after the other at one snapshot, and see one another only through
+//! their results, as in PostgreSQL.
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::Schema;
-use datafusion::scalar::ScalarValue;
+use datafusion::catalog::TableProvider;
+use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::spool::SpooledRows;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
+use meridian_planner_logical::spool::{SpooledRows, in_memory};
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
-use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::explain::ExplainOptions;
-use meridian_planner_syntax::statements::shared_ctes::StatementCtes;
-use meridian_planner_syntax::statements::writes::{StatementPart, Steps, step_name};
-use meridian_proto::{SqlType, TableId};
-use sqlparser::ast;
-use tokio_util::sync::CancellationToken;
+use meridian_proto::TableId;
 
-use super::returning::relation_of;
-use crate::dispatch::{Described, learn_all};
-use crate::query::columns::{field_of, schema_of, text_column};
+use super::write_context::WriteContext;
 use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, collect, ready_within};
 
 impl Session {
-    /// With `explain`, the outcome is the plan of the last part.
-    pub(crate) async fn run_steps(
+    /// Runs a statement with parts that write or lock rows.
+    pub(super) async fn run_steps(
         &mut self,
-        steps: &Steps,
-        explain: Option<ExplainOptions>,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
+        statement: &BoundStatement,
+        context: &mut WriteContext<'_>,
+        snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        let snapshot = self.snapshot_of_steps(steps, cancel).await?;
         self.open_mut()?.pin(Some(snapshot));
-        let scope = self.begin_parts()?;
-        let outcome = self.run_pinned(steps, explain, parameters, cancel).await;
+        let mut scope = self.begin_parts()?;
+        let outcome = async {
+            let _results = self.run_parts(statement, context).await?;
+            if comes_first_in_postgresql(statement) {
+                self.check_before_actions(&mut scope)?;
+            }
+            self.run_main(&statement.main, context).await
+        };
+        let outcome = outcome.await;
         self.open_mut()?.pin(None);
-        self.results.clear();
-        self.end_parts(scope, outcome, cancel).await
+        self.end_parts(scope, outcome, context.cancel).await
     }
 
-    async fn run_pinned(
+    /// Runs the stored parts, and adds their rows to the context. Returns the memory of writes' and locks' results.
+    pub(crate) async fn run_parts(
         &mut self,
-        steps: &Steps,
-        explain: Option<ExplainOptions>,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+        statement: &BoundStatement,
+        context: &mut WriteContext<'_>,
+    ) -> Result<Vec<MemoryReservation>, SqlError> {
         let mut reservations = Vec::new();
-        let mut ctes = steps.ctes.clone();
-        for (index, step) in steps.steps.iter().enumerate() {
-            let step = self.share_ctes(step, &mut ctes, parameters, cancel).await?;
-            let rows = match self.dispatch(&step, parameters, cancel).await? {
-                Outcome::Rows { columns, schema, rows, .. } => {
-                    let fields =
-                        schema.fields().iter().zip(columns).map(|(field, of)| field_of(&of, field.data_type()));
-                    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-                    let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
-                    reservations.push(memory);
-                    rows
-                }
-                _ => no_rows(None),
+        // Without a record of replaced rows, the main operation could not skip those that a function has changed.
+        let is_exposed = self.code.parts().is_none() && !matches!(statement.main, BoundOperation::Insert(_));
+        let changed = statement.main.changed_table().filter(|_| is_exposed).map(|table| table.id);
+        for (index, part) in statement.parts.iter().enumerate().filter(|(_, part)| part.is_stored) {
+            let rows = if let BoundOperation::Query(cte) = &part.operation {
+                self.spool_cte(cte, changed, context).await?
+            } else {
+                let snapshot = self.statement_snapshot(context.cancel).await?;
+                let outcome = self.run_operation(&part.operation, context, snapshot).await?;
+                let Outcome::Rows { schema, rows, .. } = outcome else { continue };
+                let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
+                reservations.push(memory);
+                in_memory(&rows)?
             };
-            self.add_result(index, rows)?;
+            context.stored.parts.insert(index, rows);
         }
-        let mut last = self.share_ctes(&steps.last, &mut ctes, parameters, cancel).await?;
-        if let Some(options) = explain {
-            last = Statement::Explain { options, statement: Box::new(last) };
-        }
-        match self.dispatch(&last, parameters, cancel).await? {
-            // The rows are read before the commit, so that their errors undo the steps.
+        Ok(reservations)
+    }
+
+    async fn run_main(&mut self, main: &BoundOperation, context: &WriteContext<'_>) -> Result<Outcome, SqlError> {
+        let snapshot = self.statement_snapshot(context.cancel).await?;
+        match self.run_operation(main, context, snapshot).await? {
+            // The rows are read before the commit, so that their errors undo the parts.
             Outcome::Rows { columns, schema, rows, tag } => {
                 let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
                 Ok(Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
@@ -82,74 +79,28 @@ impl Session {
         }
     }
 
-    /// Stores the shared CTEs before a part whose copies could differ. Returns the part as it reads them.
-    async fn share_ctes(
+    /// The functions of the CTE must leave the table `changed` alone.
+    async fn spool_cte(
         &mut self,
-        part: &StatementPart,
-        ctes: &mut StatementCtes,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Statement, SqlError> {
-        while let Some(cte) = ctes.next_shared(part.cte_count)? {
-            let catalog = self.catalog_now(cancel).await?;
-            if cte.is_materialized || self.planning(&catalog).with_parameters(parameters).bind(&cte.query)?.may_vary {
-                Box::pin(self.spool_query(&cte.result, &cte.query, &catalog, None, parameters, cancel)).await?;
-                ctes.read_stored(&cte)?;
-            }
-        }
-        part.reading(ctes)
-    }
-
-    /// Runs a query, and shows its rows to the rest of the statement. Its functions must leave `changed` alone.
-    pub(super) async fn spool_query(
-        &mut self,
-        name: &str,
-        query: &ast::Query,
-        catalog: &StatementCatalog,
+        cte: &OutputQuery,
         changed: Option<TableId>,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let (plan, columns) = {
-            let planning = self.planning(catalog).with_parameters(parameters);
-            let bound = planning.bind(query)?;
-            (planning.for_spool(&bound)?, bound.columns())
-        };
-        let plan = for_buffer(self.physical(&plan, cancel).await?);
+        context: &WriteContext<'_>,
+    ) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let plan = self.planning_in(context).for_spool(&cte.query, &context.stored)?;
+        let plan = for_buffer(self.physical(&plan, context.cancel).await?);
         let schema = plan.schema();
-        let rows = self.start_plan(plan, changed, cancel).await?;
+        let rows = self.start_plan(plan, changed, context.cancel).await?;
         let tasks = self.gateway.tasks_for(Texts::None);
-        let rows = cancellable(cancel, SpooledRows::store(rows, &schema, columns, tasks)).await?;
-        self.results.push((name.to_owned(), Arc::new(rows)));
-        Ok(())
-    }
-
-    pub(crate) async fn describe_steps(
-        &mut self,
-        steps: &Steps,
-        known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
-        let described = async {
-            let mut known = known.to_vec();
-            for (index, step) in steps.steps.iter().enumerate() {
-                let (found, columns) = self.describe(&step.statement, &known).await?;
-                learn_all(&mut known, found);
-                self.add_result(index, no_rows(columns))?;
-            }
-            self.describe(&steps.last.statement, &known).await
-        };
-        let described = described.await;
-        self.results.clear();
-        described
-    }
-
-    fn add_result(&mut self, index: usize, rows: RecordBatch) -> Result<(), SqlError> {
-        self.results.push((step_name(index), relation_of(rows)?));
-        Ok(())
+        Ok(Arc::new(cancellable(context.cancel, SpooledRows::store(rows, &schema, tasks)).await?))
     }
 }
 
-/// An empty result. A step without RETURNING gets a column, since its name stays in the WITH clause.
-fn no_rows(columns: Option<Vec<OutputColumn>>) -> RecordBatch {
-    RecordBatch::new_empty(Arc::new(schema_of(&columns.unwrap_or_else(|| vec![text_column("no RETURNING")]))))
+/// Whether PostgreSQL checks the main operation's references before any action of a foreign key. It runs the writes
+/// that nothing reads last, and their actions with them.
+fn comes_first_in_postgresql(statement: &BoundStatement) -> bool {
+    let has_one_action = match &statement.main {
+        BoundOperation::Insert(insert) => insert.update().is_none(),
+        other => matches!(other, BoundOperation::Change(_)),
+    };
+    has_one_action && !statement.parts.iter().any(|part| part.feeds_main && part.operation.changed_table().is_some())
 }

@@ -11,14 +11,14 @@ use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundMerge, BoundOperation, BoundSource};
 use meridian_planner_physical::explain::{Actual, Document, Drawing, Node, Shown, tables_of};
 use meridian_planner_physical::joins::{StagedExec, measured};
 use meridian_planner_physical::operators::Texts;
-use meridian_planner_syntax::statement::{ConflictTarget, Insert, InsertSource, Query, Statement};
+use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
-use meridian_planner_syntax::statements::locking::LockingQuery;
-use meridian_planner_syntax::statements::merge::Merge;
-use meridian_planner_syntax::statements::update_delete::Change;
+use meridian_planner_syntax::statements::insert::ConflictTarget;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use tokio::time::Instant;
@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::PlannedQuery;
 use super::columns::column;
+use crate::dml::write_context::WriteContext;
 use crate::session::Session;
 use crate::settings::texts;
 
@@ -111,20 +112,16 @@ impl Session {
                 let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
                 return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
             }
-            Statement::Steps(steps) if steps.steps.is_empty() => {
-                return match options.analyze {
-                    true => Box::pin(self.run_steps(steps, Some(options), parameters, cancel)).await,
-                    false => Box::pin(self.explain(options, &steps.last.statement, parameters, cancel)).await,
-                };
-            }
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
-            Statement::LockingQuery(query) => {
-                Box::pin(self.explain_locking(options, query, parameters, cancel)).await?
-            }
+            Statement::Refused(error) => return Err(error.clone()),
             _ => {
+                let syntax = statement
+                    .as_write()
+                    .filter(|_| !matches!(statement, Statement::Steps(_)))
+                    .ok_or_else(not_explained)?;
                 self.watched =
                     Watched { plans: options.analyze.then(Vec::new), first_started: None, is_explained: true };
-                let explained = Box::pin(self.explain_write(options, statement, parameters, cancel)).await;
+                let explained = Box::pin(self.explain_write(options, syntax, parameters, cancel)).await;
                 self.watched = Watched::default();
                 explained?
             }
@@ -174,98 +171,74 @@ impl Session {
         Ok(Explained { part: Part::Query(plan), was_kept, planning: Some(planning), execution })
     }
 
-    async fn explain_locking(
-        &mut self,
-        options: ExplainOptions,
-        query: &LockingQuery,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Explained, SqlError> {
-        let (started, catalog) = (Instant::now(), self.catalog_now(cancel).await?);
-        let mut plan = self.plan_by(&catalog, self.environment(), &query.shown, parameters, cancel).await?.plan;
-        let (planning, mut execution) = (started.elapsed(), None);
-        if options.analyze {
-            self.watched = Watched { plans: Some(Vec::new()), first_started: None, is_explained: true };
-            let locked = self.select_locked(query, parameters, cancel).await;
-            plan = self.watched_plans().pop().unwrap_or(plan);
-            count_of(locked?).await?;
-            execution = Some(started.elapsed() - planning);
-        }
-        Ok(Explained { part: Part::Locked(plan), was_kept: false, planning: Some(planning), execution })
-    }
-
     async fn explain_write(
         &mut self,
         options: ExplainOptions,
-        statement: &Statement,
+        syntax: WriteSyntax<'_>,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Explained, SqlError> {
         let started = Instant::now();
-        let mut was_kept = false;
-        let (write, ran) = match statement {
-            Statement::Change(change) if options.analyze => {
-                let mut ran = self.run_change(change, parameters, cancel).await?;
-                ran.plan.rows = self.watched_plans().pop().unwrap_or(ran.plan.rows);
-                was_kept = ran.plan.was_kept;
-                (Write::of_change(change, ran.plan), Some((ran.row_count, Some(ran.planning))))
-            }
-            Statement::Change(change) => {
-                let plan = self.plan_of_change(change, parameters, cancel).await?;
-                was_kept = plan.was_kept;
-                (Write::of_change(change, plan), None)
-            }
-            Statement::Insert(insert) if options.analyze => {
-                let rows = count_of(self.insert(insert, parameters, cancel).await?).await?;
-                (
-                    Write::of_insert(insert, self.watched_plans().pop()),
-                    Some((rows, self.watched.first_started.map(|first| first - started))),
-                )
-            }
-            Statement::Insert(insert) => {
-                let catalog = self.catalog_now(cancel).await?;
-                (Write::of_insert(insert, self.plan_of_insert(&catalog, insert, &[], parameters, cancel).await?), None)
-            }
-            Statement::Merge(merge) if options.analyze => {
-                let rows = count_of(self.merge(merge, parameters, cancel).await?).await?;
-                (
-                    Write::of_merge(merge, self.watched_plans()),
-                    Some((rows, self.watched.first_started.map(|first| first - started))),
-                )
-            }
-            Statement::Merge(merge) => {
-                (Write::of_merge(merge, self.plans_of_merge(merge, parameters, cancel).await?), None)
-            }
-            Statement::Refused(error) => return Err(error.clone()),
-            _ => return Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
+        let (snapshot, catalog) = match options.analyze {
+            true => self.lock_targets(syntax, cancel).await.map(|(snapshot, catalog)| (Some(snapshot), catalog))?,
+            false => (None, self.catalog_now(cancel).await?),
         };
-        let whole = started.elapsed();
-        let planning = ran.map_or(Some(whole), |(_, planning)| planning);
-        let execution = whole - planning.unwrap_or_default();
-        let part = Part::Write(Write { actual: ran.map(|(rows, _)| Actual::within(rows, execution)), ..write });
-        Ok(Explained { part, was_kept, planning, execution: options.analyze.then_some(execution) })
+        let mut context = WriteContext::new(&catalog, parameters, cancel);
+        let bound = self.bind_write(syntax, &context)?;
+        context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
+        let Some(snapshot) = snapshot else {
+            let (part, was_kept) = self.plan_operation(&bound.main, &context).await?;
+            return Ok(Explained { part, was_kept, planning: Some(started.elapsed()), execution: None });
+        };
+        let binding = started.elapsed();
+        self.run_parts(&bound, &mut context).await?;
+        let (was_kept, mut part, rows, planning) = if let BoundOperation::Change(change) = &bound.main {
+            let mut ran = self.run_change(change, &context, snapshot).await?;
+            ran.plan.rows = self.watched_plans().pop().unwrap_or(ran.plan.rows);
+            (
+                ran.plan.was_kept,
+                Part::Write(Write::of_change(change, ran.plan)),
+                ran.row_count,
+                Some(binding + ran.planning),
+            )
+        } else {
+            let rows = count_of(self.run_operation(&bound.main, &context, snapshot).await?).await?;
+            let part = Part::of_operation(&bound.main, self.watched_plans().into_iter().next())?;
+            (false, part, rows, self.watched.first_started.map(|first| first - started))
+        };
+        let execution = started.elapsed() - planning.unwrap_or_default();
+        if let Part::Write(write) = &mut part {
+            write.actual = Some(Actual::within(rows, execution));
+        }
+        Ok(Explained { part, was_kept, planning, execution: Some(execution) })
+    }
+
+    /// Plans an operation without running it. Also returns whether the plan was cached.
+    async fn plan_operation(
+        &self,
+        operation: &BoundOperation,
+        context: &WriteContext<'_>,
+    ) -> Result<(Part, bool), SqlError> {
+        let rows = match operation {
+            BoundOperation::Change(change) => {
+                let plan = self.plan_of_change(change, context).await?;
+                let was_kept = plan.was_kept;
+                return Ok((Part::Write(Write::of_change(change, plan)), was_kept));
+            }
+            BoundOperation::Query(rows) => Some(rows),
+            BoundOperation::Lock(lock) => Some(&lock.rows),
+            BoundOperation::Insert(insert) => insert.source.query(),
+            BoundOperation::Merge(merge) => Some(&merge.join),
+        };
+        let plan = match rows {
+            Some(rows) => Some(self.plan_output(rows, context).await?.plan),
+            None => None,
+        };
+        Ok((Part::of_operation(operation, plan)?, false))
     }
 
     fn watched_plans(&mut self) -> Vec<Plan> {
         self.watched.plans.take().unwrap_or_default()
-    }
-
-    /// The query of each action, in the order in which a MERGE runs them.
-    async fn plans_of_merge(
-        &mut self,
-        merge: &Merge,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Vec<Plan>, SqlError> {
-        let (catalog, mut plans) = (self.catalog_now(cancel).await?, Vec::new());
-        catalog.target(&merge.table)?;
-        for change in &merge.matched {
-            plans.push(self.plan_of_search(change, &catalog, parameters, cancel).await?);
-        }
-        for (insert, defaults) in &merge.unmatched {
-            plans.extend(self.plan_of_insert(&catalog, insert, defaults, parameters, cancel).await?);
-        }
-        Ok(plans)
     }
 
     /// Whether the role may read all scanned tables. It may change a table without that.
@@ -304,6 +277,16 @@ impl Session {
 }
 
 impl Part {
+    /// `plan` is that of the operation's first query.
+    fn of_operation(operation: &BoundOperation, plan: Option<Plan>) -> Result<Self, SqlError> {
+        match (operation, plan) {
+            (BoundOperation::Lock(_), Some(plan)) => Ok(Self::Locked(plan)),
+            (BoundOperation::Insert(insert), plan) => Ok(Self::Write(Write::of_insert(insert, plan))),
+            (BoundOperation::Merge(merge), Some(join)) => Ok(Self::Write(Write::of_merge(merge, join))),
+            _ => Err(not_explained()),
+        }
+    }
+
     /// Whether a run may turn rows into constants of the plan, as the stages of joins and subqueries do.
     fn may_inline_rows(&self) -> bool {
         !matches!(self, Self::Query(plan) if !plan.is::<StagedExec>())
@@ -338,21 +321,21 @@ impl Write {
         Self { operation, table: table.to_owned(), details: Vec::new(), sources, actual: None }
     }
 
-    fn of_rows(change: &Change, sources: Vec<Part>) -> Self {
-        Self::new(if change.values.is_some() { "Update" } else { "Delete" }, &change.target.name.name, sources)
+    fn of_rows(change: &BoundChange, sources: Vec<Part>) -> Self {
+        Self::new(if change.assigned.is_some() { "Update" } else { "Delete" }, &change.table.name, sources)
     }
 
-    fn of_change(change: &Change, plan: ChangePlan) -> Self {
+    fn of_change(change: &BoundChange, plan: ChangePlan) -> Self {
         let sources = plan.sides.into_iter().map(Part::Broadcast).chain([Part::Query(plan.rows)]).collect();
         let place = if plan.detour.is_some() { "access node" } else { "data nodes" };
         let details = vec![("Changed On", place.to_owned()), ("Reason", plan.detour.unwrap_or_default().to_owned())];
         Self { details, ..Self::of_rows(change, sources) }
     }
 
-    fn of_insert(insert: &Insert, query: Option<Plan>) -> Self {
+    fn of_insert(insert: &BoundInsert, query: Option<Plan>) -> Self {
         let source = match &insert.source {
-            InsertSource::Values(values) => Some(Part::Values(values.rows)),
-            InsertSource::Query(_) => query.map(Part::Query),
+            BoundSource::Values(values, _) => Some(Part::Values(values.rows)),
+            BoundSource::Query(_) => query.map(Part::Query),
         };
         let mut write = Self::new("Insert", &insert.table.name, source.into_iter().collect());
         if let Some(conflict) = &insert.conflict {
@@ -367,15 +350,14 @@ impl Write {
         write
     }
 
-    fn of_merge(merge: &Merge, plans: Vec<Plan>) -> Self {
-        let (mut plans, mut actions) = (plans.into_iter(), Vec::new());
-        for change in &merge.matched {
-            actions.push(Part::Write(Self::of_rows(change, plans.next().map(Part::Query).into_iter().collect())));
-        }
-        for (insert, _) in &merge.unmatched {
-            actions.push(Part::Write(Self::of_insert(insert, plans.next())));
-        }
-        Self::new("Merge", &merge.table.name, actions)
+    fn of_merge(merge: &BoundMerge, join: Plan) -> Self {
+        let changes = merge.matched.iter().map(|change| Self::of_rows(change, Vec::new()));
+        let actions = changes.chain(merge.unmatched.iter().map(|insert| Self::of_insert(insert, None)));
+        Self::new(
+            "Merge",
+            &merge.table.name,
+            std::iter::once(Part::Query(join)).chain(actions.map(Part::Write)).collect(),
+        )
     }
 }
 
@@ -399,4 +381,8 @@ async fn count_of(outcome: Outcome) -> Result<u64, SqlError> {
         Outcome::Done { tag } => Ok(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)),
         _ => Ok(0),
     }
+}
+
+fn not_explained() -> SqlError {
+    SqlError::unsupported("EXPLAIN of this statement is not supported")
 }

@@ -100,7 +100,12 @@ impl Session {
             Statement::Explain { statement, .. } => self.runs_by_node(statement),
             Statement::Query(_) => true,
             Statement::Change(change) => {
-                self.current_catalog().resolve(&change.target.name).is_some_and(|table| table.hypertable().is_some())
+                let catalog = self.current_catalog();
+                change
+                    .tables
+                    .iter()
+                    .filter_map(|(name, _)| catalog.resolve(name))
+                    .any(|table| table.hypertable().is_some())
             }
             _ => false,
         }

@@ -34,9 +34,9 @@ use super::interpret::{Flow, Interpreter};
 use super::state::{Body, with_stack};
 use crate::ddl::done;
 use crate::dispatch::{Described, or_texts};
-use crate::dml::insert::learn;
 use crate::query::analyse;
 use crate::query::columns::{column, schema_of};
+use crate::query::learn;
 use crate::session::Session;
 use crate::stream::ready;
 

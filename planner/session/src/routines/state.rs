@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use datafusion::catalog::TableProvider;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
@@ -134,7 +133,6 @@ pub(super) struct Suspended {
     level: Level,
     running: Running,
     named: NamedTables,
-    results: Vec<(String, Arc<dyn TableProvider>)>,
     pinned: Option<StatementSnapshot>,
     watched: Watched,
 }
@@ -169,6 +167,10 @@ impl Code {
 
     pub(crate) fn parts_mut(&mut self) -> &mut Option<StatementParts> {
         &mut self.running.parts
+    }
+
+    pub(crate) fn has_run_code(&self) -> bool {
+        self.running.has_run_code
     }
 
     pub(crate) fn is_firing(&self) -> bool {
@@ -288,9 +290,9 @@ impl Session {
         let level = self.code.level.clone();
         self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
         let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
-        let (running, results) = (std::mem::take(&mut self.code.running), std::mem::take(&mut self.results));
+        let running = std::mem::take(&mut self.code.running);
         let watched = std::mem::take(&mut self.watched);
-        Ok(Suspended { level, running, named: self.named.clone(), results, pinned, watched })
+        Ok(Suspended { level, running, named: self.named.clone(), pinned, watched })
     }
 
     pub(super) async fn resume<T>(
@@ -302,9 +304,9 @@ impl Session {
             result = Box::pin(self.end_run(false)).await.and(result);
         }
         self.transaction.iter_mut().for_each(OpenTransaction::settle);
-        let Suspended { level, running, named, results, pinned, watched } = suspended;
+        let Suspended { level, running, named, pinned, watched } = suspended;
         self.watched = watched;
-        (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
+        (self.code.level, self.code.running, self.named) = (level, running, named);
         self.code.publish();
         if let Some(open) = self.transaction.as_mut().filter(|_| pinned.is_some()) {
             open.pin(pinned);

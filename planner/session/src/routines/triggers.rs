@@ -9,12 +9,11 @@ use arrow::compute::filter_record_batch;
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::statement::{BoundChange, BoundInsert};
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::routines::program::Sql;
-use meridian_planner_syntax::statement::Insert;
-use meridian_planner_syntax::statements::update_delete::Change;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Trigger, TriggerEvent};
@@ -40,8 +39,8 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// The kind of change that a statement makes to a table.
 #[derive(Clone, Copy)]
 pub(crate) enum Write<'a> {
-    Insert(&'a Insert),
-    Change(&'a Change),
+    Insert(&'a BoundInsert),
+    Change(&'a BoundChange),
     Copy,
     Truncate,
 }
@@ -143,10 +142,10 @@ impl Session {
             return Ok(());
         }
         let (first, values) = match write {
-            Write::Insert(insert) => {
-                (Some(TriggerEvent::Insert), insert.conflict.as_ref().and_then(|of| Some(&of.update.as_ref()?.values)))
+            Write::Insert(insert) => (Some(TriggerEvent::Insert), insert.update().map(|update| &update.assigned)),
+            Write::Change(change) => {
+                (change.assigned.is_none().then_some(TriggerEvent::Delete), change.assigned.as_ref())
             }
-            Write::Change(change) => (change.values.is_none().then_some(TriggerEvent::Delete), change.values.as_ref()),
             Write::Copy => (Some(TriggerEvent::Insert), None),
             Write::Truncate => (Some(TriggerEvent::Truncate), None),
         };
@@ -171,7 +170,8 @@ impl Session {
             };
             self.code.running.firing = Some(Box::new(firing));
         }
-        self.firing()?.set_columns.extend(values.into_iter().flatten().map(|(name, _)| (table.id, name.clone())));
+        let names = values.into_iter().flatten().map(|position| table.schema.columns[*position].name.clone());
+        self.firing()?.set_columns.extend(names.map(|name| (table.id, name)));
         for event in [first, values.map(|_| TriggerEvent::Update)].into_iter().flatten() {
             self.begin_event(table, event).await?;
         }

@@ -77,9 +77,7 @@ impl Session {
             {
                 self.retry_policy(statement)
             }
-            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
-                RetryPolicy::Repeated
-            }
+            Statement::Explain { statement, .. } if statement.as_write().is_some() => RetryPolicy::Repeated,
             Statement::Query(_)
             | Statement::LockingQuery(_)
             | Statement::Insert(_)

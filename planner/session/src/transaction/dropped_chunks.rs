@@ -28,7 +28,7 @@ impl Session {
             statement => statement,
         };
         let target = match statement {
-            Statement::Insert(insert) => Some(&insert.table),
+            Statement::Insert(insert) => Some(&insert.target.name),
             Statement::CopyFrom(copy) => Some(&copy.table),
             Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_) | Statement::Continuous(_) => None,
             _ => return Ok(()),

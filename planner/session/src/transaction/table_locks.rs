@@ -11,9 +11,7 @@ use meridian_planner_catalog::relation::Relation;
 use meridian_planner_catalog::statement_catalog::{NamedTables, PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
-use meridian_planner_syntax::statement::{LockTables, Statement};
-use meridian_planner_syntax::statements::locking::LockingQuery;
-use meridian_planner_syntax::statements::writes::Steps;
+use meridian_planner_syntax::statement::LockTables;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::continuous::INTERNAL;
@@ -46,28 +44,9 @@ impl Session {
         self.snapshot_with_locks(&[(name, LockMode::RowExclusive)], cancel).await
     }
 
-    /// The snapshot of a statement that locks rows.
-    pub(crate) async fn snapshot_to_lock_rows(
-        &mut self,
-        query: &LockingQuery,
-        cancel: &CancellationToken,
-    ) -> Result<StatementSnapshot, SqlError> {
-        let targets: Vec<Target<'_>> = query.targets.iter().map(|target| (&target.name, LockMode::RowShare)).collect();
-        Ok(self.snapshot_with_locks(&targets, cancel).await?.0)
-    }
-
-    /// The snapshot of all steps of a statement. No step can take a newer one, so all their tables are locked first.
-    pub(crate) async fn snapshot_of_steps(
-        &mut self,
-        steps: &Steps,
-        cancel: &CancellationToken,
-    ) -> Result<StatementSnapshot, SqlError> {
-        Ok(self.snapshot_with_locks(&targets_of(steps), cancel).await?.0)
-    }
-
     /// Locks tables, and returns a snapshot that lies after the end of every conflicting lock on them. A second
     /// timestamp is needed only if a definition or a strong lock has changed since the first.
-    async fn snapshot_with_locks(
+    pub(crate) async fn snapshot_with_locks(
         &mut self,
         targets: &[Target<'_>],
         cancel: &CancellationToken,
@@ -326,22 +305,6 @@ impl ConstraintChecker {
         }
         Ok(())
     }
-}
-
-fn targets_of(steps: &Steps) -> Vec<Target<'_>> {
-    let mut targets = Vec::new();
-    for step in steps.steps.iter().chain([&steps.last]) {
-        match &step.statement {
-            Statement::Insert(insert) => targets.push((&insert.table, LockMode::RowExclusive)),
-            Statement::Change(change) => targets.push((&change.target.name, LockMode::RowExclusive)),
-            Statement::Merge(merge) => targets.push((&merge.table, LockMode::RowExclusive)),
-            Statement::LockingQuery(query) => {
-                targets.extend(query.targets.iter().map(|target| (&target.name, LockMode::RowShare)));
-            }
-            _ => {}
-        }
-    }
-    targets
 }
 
 /// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.

@@ -243,8 +243,8 @@ impl Call {
 fn has_returning(statement: &Statement) -> bool {
     match statement {
         Statement::Insert(insert) => insert.returning.is_some(),
-        Statement::Change(change) => change.returning.is_some(),
-        Statement::Steps(steps) => !steps.steps.is_empty() || has_returning(&steps.last.statement),
+        Statement::Change(change) => change.has_returning,
+        Statement::Steps(_) => true,
         _ => false,
     }
 }

@@ -9,7 +9,8 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, UnaryOperator, Value};
 
-use super::update_delete::{has_query, is_default, parameter_number};
+use super::assignments::is_default;
+use super::update_delete::{has_query, parameter_number};
 use crate::trees::parse_expression;
 
 /// Longest name of a type in a cast that is read without the parser: `timestamp without time zone`.

@@ -1,70 +1,61 @@
-//! Parses statements that write rows. Parts of a statement that write or lock become steps, which run before it.
+//! Parses statements that write or lock rows, and lists the tables that they lock before they are bound.
 
-use std::borrow::Cow;
-use std::collections::HashSet;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_proto::table_lock::LockMode;
 use sqlparser::ast;
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::assignments::{Destination, whole_columns};
-use super::cte_names::{disambiguate, name_of};
+use super::insert::{Insert, InsertSource, target_of};
 use super::insert_values::Values;
-use super::locking::locking_query;
-use super::merge::{foreign_syntax, merge};
-use super::returning::Returning;
-use super::shared_ctes::{StatementCtes, statement_wide, write_of};
-use super::update_delete;
-use super::update_delete::value_name;
-use super::update_delete::{Target, has_query, numbered_items, select};
-use crate::name::Name;
-use crate::statement::{Insert, InsertSource, Query, Statement};
+use super::update_delete::{ChangeClauses, WriteTarget};
+use crate::fingerprint::Fingerprint;
+use crate::name::{Name, object_name};
+use crate::statement::Statement;
 use crate::tokens::{Cursor, tokenize};
 use crate::trees::parse_sql;
-use crate::walk::{Walk, WalkMut};
+use crate::walk::Walk;
 
-#[derive(Clone, Debug)]
-pub struct Steps {
-    /// Statements whose results the later ones read as relations, named by [`step_name`].
-    pub steps: Vec<StatementPart>,
-    pub last: StatementPart,
-    pub ctes: StatementCtes,
+/// A statement that writes or locks rows, other than a single INSERT.
+#[derive(Debug)]
+pub struct WriteStatement {
+    pub tree: ast::Statement,
+    /// The key of the cached plan.
+    pub fingerprint: Option<Fingerprint>,
+    /// The first operation, as the error of a read-only transaction names it.
+    pub command: &'static str,
+    /// The table locks. They precede the snapshot, whose catalog the binder needs.
+    pub tables: Vec<(Name, LockMode)>,
+    pub has_returning: bool,
 }
 
-#[derive(Clone, Debug)]
-pub struct StatementPart {
-    /// The part with its own copy of each CTE.
-    pub statement: Statement,
-    /// Number of the statement's CTEs that precede the part.
-    pub cte_count: usize,
-    tree: ast::Statement,
-    overrides: bool,
+/// Any statement that writes or locks rows. A single INSERT has no tree, since its VALUES may never be parsed.
+#[derive(Clone, Copy)]
+pub enum WriteSyntax<'a> {
+    Insert(&'a Arc<Insert>),
+    Other(&'a WriteStatement),
 }
 
-impl StatementPart {
-    fn try_new(tree: ast::Statement, ctes: &StatementCtes) -> Result<Self, SqlError> {
-        let cte_count = ctes.all().len();
-        Ok(Self { statement: converted(tree.clone(), ctes.first(cte_count))?, cte_count, tree, overrides: false })
-    }
-
-    /// The part as it reads the CTEs that are stored by now.
-    pub fn reading(&self, ctes: &StatementCtes) -> Result<Statement, SqlError> {
-        if !ctes.has_stored {
-            return Ok(self.statement.clone());
+impl<'a> WriteSyntax<'a> {
+    pub fn fingerprint(self) -> Option<&'a Fingerprint> {
+        match self {
+            Self::Insert(insert) => insert.fingerprint.as_deref(),
+            Self::Other(write) => write.fingerprint.as_ref(),
         }
-        let mut statement = converted(self.tree.clone(), ctes.first(self.cte_count))?;
-        if self.overrides {
-            override_identity(&mut statement);
-        }
-        Ok(statement)
     }
 }
 
-pub fn step_name(index: usize) -> String {
-    format!("meridian.step{index}")
+impl Statement {
+    pub fn as_write(&self) -> Option<WriteSyntax<'_>> {
+        match self {
+            Self::Insert(insert) => Some(WriteSyntax::Insert(insert)),
+            Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
+                Some(WriteSyntax::Other(write))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Reads a text that is one INSERT of constants and parameters. Only the words around its rows are parsed.
@@ -81,275 +72,135 @@ pub(crate) fn plain_insert(text: &str) -> Option<Statement> {
     let short = format!("{head} (DEFAULT) {tail}");
     let [tokens] = <[_; 1]>::try_from(crate::tokens::split(tokenize(&short).ok()?)).ok()?;
     let Statement::Insert(insert) = parse_write(&mut Cursor::new(&short, &tokens)).ok()? else { return None };
-    let is_whole = matches!(&insert.source, InsertSource::Values(parsed) if parsed.rows == 1);
-    is_whole.then(|| {
-        Statement::Insert(Insert { source: InsertSource::Values(values), ..Arc::unwrap_or_clone(insert) }.into())
-    })
+    let is_whole = matches!(&insert.source, InsertSource::Values(parsed, None) if parsed.rows == 1);
+    let source = InsertSource::Values(values.into(), None);
+    is_whole.then(|| Statement::Insert(Insert { source, ..Arc::unwrap_or_clone(insert) }.into()))
 }
 
 /// Parses INSERT, UPDATE, DELETE or MERGE.
 pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    // sqlparser does not know OVERRIDING.
-    let mut tokens = Cow::Borrowed(cursor.rest());
-    let overriding =
-        (0..tokens.len()).find(|at| cursor.is_word_at(*at, "overriding") && cursor.is_word_at(at + 2, "value"));
-    if let Some(at) = overriding {
-        if !cursor.is_word_at(at + 1, "system") {
-            return Err(SqlError::unsupported("OVERRIDING USER VALUE is not supported"));
-        }
-        tokens.to_mut().drain(at..at + 3);
-    }
-    // It knows a join as the source of a MERGE only in parentheses.
-    if (cursor.is_word("merge") || cursor.is_word("with"))
-        && let Some(join) = joined_source(&tokens)
-    {
-        let beside = |token, at: usize| TokenWithSpan::new(token, tokens[at].span);
-        let (open, close) = (beside(Token::LParen, join.start), beside(Token::RParen, join.end - 1));
-        tokens.to_mut().insert(join.end, close);
-        tokens.to_mut().insert(join.start, open);
-    }
-    let mut statement = with_steps(parse_sql(cursor.text, &tokens)?)?;
-    if overriding.is_some() {
-        override_identity(&mut statement);
-    }
-    Ok(statement)
+    classify(parse_sql(cursor.text, cursor.rest())?, cursor)
 }
 
-/// Applies OVERRIDING SYSTEM VALUE.
-fn override_identity(statement: &mut Statement) {
-    match statement {
-        Statement::Insert(insert) => Arc::make_mut(insert).overrides = true,
-        Statement::Merge(merge) => {
-            Arc::make_mut(merge).unmatched.iter_mut().for_each(|(insert, _)| insert.overrides = true)
-        }
-        Statement::Steps(steps) => {
-            let last = &mut Arc::make_mut(steps).last;
-            last.overrides = true;
-            override_identity(&mut last.statement);
-        }
-        _ => {}
-    }
+/// The INSERT, UPDATE, DELETE or MERGE that is the body of a query.
+pub fn write_of(query: &ast::Query) -> Option<&ast::Statement> {
+    use ast::SetExpr::{Delete, Insert, Merge, Update};
+    if let Insert(write) | Update(write) | Delete(write) | Merge(write) = &*query.body { Some(write) } else { None }
 }
 
-/// The tokens between USING and the last ON of a MERGE, if they are a join.
-fn joined_source(tokens: &[TokenWithSpan]) -> Option<Range<usize>> {
-    let mut depth = 0;
-    let outermost = tokens.iter().enumerate().filter_map(|(at, token)| {
-        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
-        if let (0, Token::Word(word)) = (depth, &token.token) { Some((at, word.keyword)) } else { None }
-    });
-    let mut words =
-        outermost.skip_while(|(_, word)| *word != Keyword::MERGE).skip_while(|(_, word)| *word != Keyword::USING);
-    let start = words.next()?.0 + 1;
-    let words: Vec<_> = words.take_while(|(_, word)| *word != Keyword::WHEN).collect();
-    let (end, _) = *words.iter().rfind(|(_, word)| *word == Keyword::ON)?;
-    words.iter().any(|(at, word)| *word == Keyword::JOIN && *at < end).then_some(start..end)
-}
-
-/// Whether a query or one of its parts writes or locks rows.
-pub(crate) fn writes_or_locks(query: &ast::Query) -> bool {
+/// Whether a tree has a query with FOR UPDATE or FOR SHARE, or a write in or after WITH.
+pub fn writes_or_locks(tree: &impl ast::Visit) -> bool {
     struct Search;
     impl ast::Visitor for Search {
         type Break = ();
 
         fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-            if is_write(query) || !query.locks.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let is_plain = write_of(query).is_none() && query.locks.is_empty();
+            if is_plain { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         }
     }
-    Walk::walk(query, &mut Search).is_break()
+    tree.walk(&mut Search).is_break()
 }
 
-fn is_write(query: &ast::Query) -> bool {
-    write_of(query).is_some()
-}
-
-/// Converts a statement, with its parts that write or lock as steps.
-pub(crate) fn with_steps(mut statement: ast::Statement) -> Result<Statement, SqlError> {
-    let mut hoist = Hoist { is_query: matches!(statement, ast::Statement::Query(_)), ..Hoist::default() };
-    if disambiguate(&mut statement)? {
-        hoist.statement_wide = statement_wide(&statement);
+/// The statement of a tree that writes or locks rows. The cursor stands at its first token.
+pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statement, SqlError> {
+    let mut search = OperationSearch::default();
+    tree.walk(&mut search).break_value().map_or(Ok(()), Err)?;
+    let OperationSearch { commands, tables, has_returning } = search;
+    let (main, with) = match &tree {
+        ast::Statement::Query(query) => (write_of(query).unwrap_or(&tree), query.with.as_ref()),
+        write => (write, None),
+    };
+    let variant = match main {
+        _ if commands.len() > 1 => Statement::Steps,
+        ast::Statement::Query(query) if query.locks.is_empty() => Statement::Steps,
+        ast::Statement::Query(_) => Statement::LockingQuery,
+        ast::Statement::Merge(_) => Statement::Merge,
+        ast::Statement::Insert(insert) if matches!(tree, ast::Statement::Query(_)) => {
+            return single_insert(insert.clone(), with.cloned(), cursor);
+        }
+        _ => Statement::Change,
+    };
+    match tree {
+        ast::Statement::Insert(insert) if commands.len() == 1 => single_insert(insert, None, cursor),
+        tree => {
+            let fingerprint = Fingerprint::of_write(cursor.rest_text());
+            let command = *commands.first().ok_or_else(|| cursor.error())?;
+            Ok(variant(Arc::new(WriteStatement { tree, fingerprint, command, tables, has_returning })))
+        }
     }
-    statement.walk_mut(&mut hoist).break_value().map_or(Ok(()), Err)?;
-    let Hoist { steps, mut ctes, .. } = hoist;
-    let shares = ctes.find_shared(steps.iter().map(|step| &step.tree).chain([&statement]));
-    if steps.is_empty() && !shares {
-        return converted(statement, ctes.first(ctes.all().len()));
-    }
-    Ok(Statement::Steps(Steps { steps, last: StatementPart::try_new(statement, &ctes)?, ctes }.into()))
 }
 
-/// Replaces queries by the results of steps, and gathers the CTEs of the whole statement.
+fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) -> Result<Statement, SqlError> {
+    let mut insert = Insert::try_new(insert, with)?;
+    if matches!(insert.source, InsertSource::Query(_)) {
+        insert.fingerprint = Fingerprint::of_write(cursor.rest_text()).map(Arc::new);
+    }
+    Ok(Statement::Insert(insert.into()))
+}
+
+/// Finds the writes and the queries with row locks.
 #[derive(Default)]
-struct Hoist {
-    steps: Vec<StatementPart>,
-    ctes: StatementCtes,
-    /// Names of the CTEs to gather.
-    statement_wide: HashSet<String>,
-    /// Whether the outermost query is the statement itself.
-    is_query: bool,
-    /// Number of queries around the node at hand.
-    depth: usize,
-    /// Whether the node lies in a CTE of the statement's top level.
-    is_in_top_cte: bool,
+struct OperationSearch {
+    commands: Vec<&'static str>,
+    tables: Vec<(Name, LockMode)>,
+    has_returning: bool,
 }
 
-impl Hoist {
-    fn is_at_top(&self) -> bool {
-        self.is_query && self.depth == 1
-    }
-
-    fn take(&mut self, query: &mut ast::Query) -> Result<(), SqlError> {
-        let result = select(&format!("SELECT * FROM \"{}\"", step_name(self.steps.len())), None, |_| {})?;
-        let step = ast::Statement::Query(Box::new(std::mem::replace(query, result)));
-        self.steps.push(StatementPart::try_new(step, &self.ctes)?);
+impl OperationSearch {
+    fn note_write(&mut self, statement: &ast::Statement) -> Result<(), SqlError> {
+        let (command, target, has_returning) = match statement {
+            ast::Statement::Query(_) => return Ok(()),
+            ast::Statement::Insert(insert) => ("INSERT", target_of(insert)?, insert.returning.is_some()),
+            ast::Statement::Merge(merge) => ("MERGE", WriteTarget::of_factor(&merge.table)?, false),
+            other => {
+                let ChangeClauses { target, assignments, returning, .. } = ChangeClauses::try_new(other)?;
+                (if assignments.is_some() { "UPDATE" } else { "DELETE" }, target, returning.is_some())
+            }
+        };
+        self.commands.push(command);
+        self.tables.push((target.name, LockMode::RowExclusive));
+        self.has_returning |= has_returning;
         Ok(())
     }
+
+    /// A name may turn out to mean a CTE. A table of that name then has a weak lock that it does not need.
+    fn note_locked(&mut self, from: &ast::TableWithJoins, locks: &[ast::LockClause]) {
+        for factor in std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)) {
+            if let ast::TableFactor::NestedJoin { table_with_joins, .. } = factor {
+                self.note_locked(table_with_joins, locks);
+            } else if let Ok(table) = WriteTarget::of_factor(factor)
+                && locks.iter().any(|lock| applies_to(lock, table.visible_name()))
+            {
+                self.tables.push((table.name, LockMode::RowShare));
+            }
+        }
+    }
 }
 
-impl ast::VisitorMut for Hoist {
+/// Whether a clause such as FOR UPDATE covers the relation with this alias.
+pub fn applies_to(lock: &ast::LockClause, alias: &str) -> bool {
+    lock.of.as_ref().is_none_or(|name| object_name(name).is_ok_and(|name| name.name == alias))
+}
+
+impl ast::Visitor for OperationSearch {
     type Break = SqlError;
 
-    fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
-        self.depth += 1;
-        let Some(mut with) = query.with.take() else { return ControlFlow::Continue(()) };
-        let was_in_top_cte = self.is_in_top_cte;
-        self.is_in_top_cte |= self.is_at_top();
-        for mut cte in std::mem::take(&mut with.cte_tables) {
-            if self.statement_wide.contains(&name_of(&cte)) {
-                cte.query.walk_mut(self)?;
-                self.ctes.push(cte, &with);
-            } else {
-                with.cte_tables.push(cte);
+    fn post_visit_statement(&mut self, statement: &ast::Statement) -> ControlFlow<SqlError> {
+        self.note_write(statement).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+
+    fn post_visit_query(&mut self, query: &ast::Query) -> ControlFlow<SqlError> {
+        if !query.locks.is_empty() {
+            self.commands.push("SELECT FOR UPDATE");
+            let mut body = query.body.as_ref();
+            while let ast::SetExpr::Query(inner) = body {
+                body = &inner.body;
+            }
+            for from in body.as_select().into_iter().flat_map(|select| &select.from) {
+                self.note_locked(from, &query.locks);
             }
         }
-        self.is_in_top_cte = was_in_top_cte;
-        query.with = (!with.cte_tables.is_empty()).then_some(with);
         ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
-        let is_step = !self.is_at_top() && (is_write(query) || !query.locks.is_empty());
-        self.depth -= 1;
-        if !is_step {
-            return ControlFlow::Continue(());
-        }
-        if is_write(query) && !(self.is_in_top_cte && self.is_at_top()) {
-            return ControlFlow::Break(SqlError::unsupported(
-                "WITH clause containing a data-modifying statement must be at the top level",
-            ));
-        }
-        self.take(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
-    }
-}
-
-fn converted(statement: ast::Statement, with: Option<ast::With>) -> Result<Statement, SqlError> {
-    Ok(match statement {
-        ast::Statement::Insert(parsed) => Statement::Insert(insert(parsed, with)?.into()),
-        ast::Statement::Update(update) => Statement::Change(update_delete::update(update, with)?.into()),
-        ast::Statement::Delete(delete) => Statement::Change(update_delete::delete(delete, with)?.into()),
-        ast::Statement::Merge(parsed) => Statement::Merge(merge(parsed, with)?.into()),
-        ast::Statement::Query(mut query) => {
-            prepend(with, &mut query);
-            match *query.body {
-                ast::SetExpr::Insert(inner)
-                | ast::SetExpr::Update(inner)
-                | ast::SetExpr::Delete(inner)
-                | ast::SetExpr::Merge(inner) => converted(inner, query.with)?,
-                _ if query.locks.is_empty() => Statement::Query(Query::of_tree(query.into())),
-                _ => Statement::LockingQuery(locking_query(*query)?.into()),
-            }
-        }
-        _ => return Err(foreign_syntax()),
-    })
-}
-
-fn prepend(with: Option<ast::With>, query: &mut ast::Query) {
-    let Some(mut with) = with else { return };
-    if let Some(own) = query.with.take() {
-        with.recursive |= own.recursive;
-        with.cte_tables.extend(own.cte_tables);
-    }
-    query.with = Some(with);
-}
-
-fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, SqlError> {
-    let ast::TableObject::TableName(name) = &insert.table else { return Err(foreign_syntax()) };
-    let target = Target::try_new(name, insert.table_alias.as_ref().map(|alias| &alias.alias))?;
-    let returning = insert.returning.map(|items| Returning::new(&target, &with, items));
-    let destinations = insert.columns.iter().map(Destination::try_new).collect::<Result<Vec<_>, _>>()?;
-    let mut columns = destinations.iter().map(|of| of.column.clone()).collect();
-    if let Some(query) = insert.source.as_mut().filter(|_| !destinations.iter().all(Destination::is_whole)) {
-        columns = join_parts(&target.name, &destinations, query)?;
-    }
-    let source = match insert.source {
-        None => InsertSource::Values(Values::try_new(vec![Vec::new()])?),
-        Some(query) => insert_source(query, with.clone())?,
-    };
-    let conflict = match insert.on {
-        None => None,
-        Some(ast::OnInsert::OnConflict(conflict)) => Some(update_delete::on_conflict(conflict, &target, with)?),
-        Some(_) => return Err(foreign_syntax()),
-    };
-    Ok(Insert { table: target.name, columns, source, conflict, returning, overrides: false })
-}
-
-/// Makes one value of those for the fields of each column. Returns the columns in their new order.
-fn join_parts(table: &Name, destinations: &[Destination], query: &mut ast::Query) -> Result<Vec<String>, SqlError> {
-    let mut columns = Vec::new();
-    let mut joined = |row: Vec<ast::Expr>| {
-        let values: Vec<ast::Expr>;
-        (columns, values) = whole_columns(table, destinations, row)?.into_iter().unzip();
-        Ok::<_, SqlError>(values)
-    };
-    if let ast::SetExpr::Values(values) = query.body.as_mut() {
-        for row in &mut values.rows {
-            row.content = joined(std::mem::take(&mut row.content))?;
-        }
-        return Ok(columns);
-    }
-    // A subquery would make texts of the literals that are to get the types of the fields.
-    if let ast::SetExpr::Select(select) = query.body.as_mut()
-        && query.order_by.is_none()
-        && select.distinct.is_none()
-        && matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if keys.is_empty())
-        && let Some(row) = select.projection.iter().map(value_of).collect()
-    {
-        select.projection = numbered_items(joined(row)?.iter());
-        return Ok(columns);
-    }
-    let names: Vec<_> = (0..destinations.len()).map(value_name).collect();
-    let listed = names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let values = joined(names.into_iter().map(ast::Expr::Identifier).collect())?;
-    *query = select(&format!("SELECT 1 FROM (SELECT 1) \"meridian.parts\" ({listed})"), None, |select| {
-        select.projection = numbered_items(values.iter());
-        if let ast::TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
-            **subquery = query.clone();
-        }
-    })?;
-    Ok(columns)
-}
-
-fn value_of(item: &ast::SelectItem) -> Option<ast::Expr> {
-    let (ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. }) = item else { return None };
-    Some(expr.clone())
-}
-
-/// The rows of an INSERT. Plain VALUES are kept as rows, because they may contain DEFAULT, and because their untyped
-/// literals get the types of the columns.
-fn insert_source(mut query: Box<ast::Query>, with: Option<ast::With>) -> Result<InsertSource, SqlError> {
-    prepend(with, &mut query);
-    let is_plain = query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
-    match *query.body {
-        ast::SetExpr::Values(values) if is_plain => {
-            let mut rows: Vec<Vec<ast::Expr>> = values.rows.into_iter().map(|row| row.content).collect();
-            for cell in rows.iter_mut().flatten().filter(|cell| query.with.is_some() && has_query(&**cell)) {
-                let scoped = select("SELECT 1", query.with.clone(), |select| {
-                    select.projection = numbered_items([&*cell].into_iter())
-                })?;
-                *cell = ast::Expr::Subquery(Box::new(scoped));
-            }
-            Values::try_new(rows).map(InsertSource::Values)
-        }
-        _ => Ok(InsertSource::Query(query.into())),
     }
 }

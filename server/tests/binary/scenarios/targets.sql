@@ -19,8 +19,7 @@ INSERT INTO t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET a = length(excluded
 UPDATE t SET a = 5 FROM u WHERE u.id = t.id AND t.id = 2 RETURNING t, (t).a, to_jsonb(t.*), u, to_jsonb(u), u.a + t.a;
 UPDATE u SET a = length(u::text) FROM t WHERE u.id = t.id RETURNING to_jsonb(u);
 UPDATE t SET a = 6 FROM u WHERE u.id = t.id AND t.id = 2 RETURNING u::text ~ '.*';
---! UPDATE t SET a = 7 FROM u WHERE u.id = t.id RETURNING to_jsonb(u) || to_jsonb(t.*);
---> error 0A000
+UPDATE t SET a = 7 FROM u WHERE u.id = t.id RETURNING to_jsonb(u) || to_jsonb(t.*);
 
 UPDATE t SET tags = ARRAY['abc'];
 --> error 22001

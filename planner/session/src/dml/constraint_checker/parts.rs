@@ -4,7 +4,6 @@
 use datafusion::execution::memory_pool::MemoryConsumer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_logical::functions::session::clock_us;
 use tokio_util::sync::CancellationToken;
 
 use super::foreign::PendingActions;
@@ -13,7 +12,6 @@ use crate::session::Session;
 
 /// The state that the parts of a statement share. The statements of its triggers and functions have their own.
 pub(crate) struct StatementParts {
-    pub started_us: i64,
     /// `None` while a checker has them.
     pub(super) actions: Option<PendingActions>,
 }
@@ -26,6 +24,8 @@ pub(crate) struct PartsScope {
     enclosing: Option<Replaced>,
     /// Number of the deferred checks that other statements have noted.
     earlier_checks: usize,
+    /// The first of the deferred checks that precede the actions.
+    first_early_check: Option<usize>,
 }
 
 impl Session {
@@ -39,10 +39,16 @@ impl Session {
         if owns_actions {
             let memory = MemoryConsumer::new("actions of foreign keys").register(&self.gateway.runtime.memory_pool);
             let actions = Some(PendingActions { changes: Vec::new(), memory });
-            *self.code.parts_mut() = Some(StatementParts { started_us: clock_us(), actions });
+            *self.code.parts_mut() = Some(StatementParts { actions });
         }
         let earlier_checks = self.open_mut()?.deferral().check_count();
-        Ok(PartsScope { owns_actions, owns_replaced, enclosing, earlier_checks })
+        Ok(PartsScope { owns_actions, owns_replaced, enclosing, earlier_checks, first_early_check: None })
+    }
+
+    /// Lets the references that are written from now on be checked before the actions can mend them.
+    pub(crate) fn check_before_actions(&mut self, scope: &mut PartsScope) -> Result<(), SqlError> {
+        scope.first_early_check = scope.owns_replaced.then_some(self.open_mut()?.deferral().check_count());
+        Ok(())
     }
 
     pub(crate) async fn end_parts(
@@ -53,7 +59,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let actions = self.code.parts_mut().take_if(|_| scope.owns_actions).and_then(|parts| parts.actions);
         if let Some(actions) = actions.filter(|actions| outcome.is_ok() && !actions.changes.is_empty()) {
-            outcome = Box::pin(self.run_actions(actions, cancel)).await.and(outcome);
+            outcome = Box::pin(self.run_actions(actions, scope.first_early_check, cancel)).await.and(outcome);
         }
         if let Some(mut enclosing) = scope.enclosing {
             let replaced = self.open_mut()?.replaced_mut();
@@ -72,7 +78,15 @@ impl Session {
         outcome
     }
 
-    async fn run_actions(&mut self, actions: PendingActions, cancel: &CancellationToken) -> Result<(), SqlError> {
+    async fn run_actions(
+        &mut self,
+        actions: PendingActions,
+        first_early_check: Option<usize>,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        if let Some(first) = first_early_check {
+            self.run_checks(first, false, cancel).await?;
+        }
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let mut checker = self.checker(None, &catalog, snapshot.command, cancel);

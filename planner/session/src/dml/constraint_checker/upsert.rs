@@ -5,23 +5,22 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
-use datafusion::common::{DFSchema, TableReference};
-use datafusion::logical_expr::Expr;
+use datafusion::common::DFSchema;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
+use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::system::Spelling;
 use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::spool::{StoredRows, in_memory, numbered_fields};
 use meridian_planner_physical::rules::distribute;
-use meridian_planner_syntax::statement::{ConflictTarget, ConflictUpdate, OnConflict};
-use meridian_planner_syntax::statements::conflict::{EXISTING, OFFERED};
 use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
-use meridian_planner_syntax::statements::update_delete::ROW_NUMBER;
+use meridian_planner_syntax::statements::insert::ConflictTarget;
 use meridian_planner_syntax::trees::parse_expression;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
@@ -29,11 +28,8 @@ use sqlparser::ast;
 
 use super::ConstraintChecker;
 use crate::ddl::constraints::keys_of;
-use crate::dml::returning::relation_of;
-use crate::dml::rows::with_domain_defaults;
-use crate::dml::rows::{RowMaker, check_updatable, columns_at, positions};
-use crate::dml::update_delete::valued;
-use crate::query::{learn_of, types_of};
+use crate::dml::rows::RowMaker;
+use crate::dml::write_context::WriteContext;
 use crate::routines::qualify_calls;
 use crate::session::Session;
 use crate::stream::{cancellable, start};
@@ -67,10 +63,11 @@ struct Compiled {
 }
 
 struct Queried {
-    query: ast::Query,
+    rows: OutputQuery,
     /// The statement's catalog, with its snapshot and its role.
     catalog: StatementCatalog,
-    parameters: Vec<ScalarValue>,
+    environment: Arc<Environment>,
+    stored: StoredRows,
 }
 
 /// Which rows satisfy the condition, and the new values of those rows.
@@ -78,37 +75,34 @@ type Chosen = (BooleanArray, Vec<ArrayRef>);
 
 impl Upsert {
     pub(crate) fn new(
-        conflict: &OnConflict,
+        conflict: &BoundConflict,
         table: &Arc<Table>,
         session: &Session,
-        catalog: &StatementCatalog,
-        parameters: &[ScalarValue],
+        context: &WriteContext<'_>,
     ) -> Result<Self, SqlError> {
-        let arbiters = arbiters(table, &conflict.target, &session.planning(catalog), catalog)?;
-        let Some(update) = &conflict.update else { return Ok(Self { arbiters, update: None }) };
-        check_updatable(table, &update.values)?;
-        let (given, update) = (
-            changed_positions(update, table)?,
-            update.resolved(&with_domain_defaults(table, &session.planning(catalog)), &conflict.shown)?,
-        );
-        let planning = session.planning(catalog).with_parameters(parameters);
-        let values = if update.has_query() {
-            // Errors of the query must not wait for the first conflict.
-            learn_types(conflict, table, session, catalog, &mut types_of(parameters))?;
-            NewValues::Queried(Box::new(Queried {
-                query: update.query(table)?,
-                catalog: catalog.clone(),
-                parameters: parameters.to_vec(),
-            }))
-        } else {
-            let (columns, schema) = columns(table, &conflict.shown)?;
-            let values = values_of(&update, table, &given, &columns, &planning)?.into_iter();
+        let planning = session.planning_in(context);
+        let arbiters = arbiters(table, &conflict.target, &planning, context.catalog)?;
+        let Some(ConflictUpdate { assigned, rows }) = &conflict.update else {
+            return Ok(Self { arbiters, update: None });
+        };
+        let has_condition = rows.query.condition.is_some();
+        let values = if rows.is_scalar() {
+            let schema = numbered_fields(&[&table.schema.arrow().fields()[..]; 2].concat());
+            let columns = Arc::new(DFSchema::try_from(Arc::clone(&schema))?);
+            let values = planning.output_expressions(rows, &columns)?.into_iter();
             let mut values = values.map(|value| planning.compile(value, &columns)).collect::<Result<Vec<_>, _>>()?;
-            let condition = values.pop_if(|_| update.condition.is_some());
+            let condition = values.pop_if(|_| has_condition);
             NewValues::Compiled(Compiled { values, condition, schema })
+        } else {
+            NewValues::Queried(Box::new(Queried {
+                rows: rows.clone(),
+                catalog: context.catalog.clone(),
+                environment: Arc::clone(planning.environment()),
+                stored: context.stored.clone(),
+            }))
         };
         let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &planning)?;
-        Ok(Self { arbiters, update: Some(Update { given, values, has_condition: update.condition.is_some(), maker }) })
+        Ok(Self { arbiters, update: Some(Update { given: assigned.clone(), values, has_condition, maker }) })
     }
 
     pub(crate) fn changes_rows(&self) -> bool {
@@ -131,7 +125,7 @@ impl Upsert {
         };
         let (chosen, values) = match &update.values {
             NewValues::Compiled(compiled) => compiled.evaluate(old, offered)?,
-            NewValues::Queried(queried) => Box::pin(queried.evaluate(update, checker, old, offered)).await?,
+            NewValues::Queried(queried) => Box::pin(queried.evaluate(checker, old, offered)).await?,
         };
         let gone = filter_record_batch(old, &chosen)?;
         let mut new = gone.columns().to_vec();
@@ -164,71 +158,37 @@ impl Compiled {
 impl Queried {
     async fn evaluate(
         &self,
-        update: &Update,
+
         checker: &ConstraintChecker,
         old: &RecordBatch,
         offered: &RecordBatch,
     ) -> Result<Chosen, SqlError> {
-        let (base, catalog) = (&checker.gateway.base, with_pairs(&self.catalog, old, offered)?);
+        let base = &checker.gateway.base;
+        let catalog = &self.catalog;
+        let stored = self.stored.with_input(in_memory(&numbered_pairs(old, offered)?)?);
         let plan = {
-            let planning =
-                Planning::new(base, Arc::clone(&checker.environment), &catalog).with_parameters(&self.parameters);
-            planning.optimize(valued(&planning, &self.query, &update.maker.table, 1, &update.given)?)?
+            let planning = Planning::new(base, Arc::clone(&self.environment), catalog);
+            planning.optimize(planning.output(&self.rows, &stored)?)?
         };
         let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, &**base)).await?;
         let schema = plan.schema();
         let batches: Vec<RecordBatch> =
             start(distribute(plan, catalog.leaves)?, &checker.gateway, &checker.cancel)?.try_collect().await?;
         let rows = concat_batches(&schema, &batches)?;
-        let rows = take_record_batch(&rows, &sort_to_indices(rows.column(0), None, None)?)?;
+        let number = rows.num_columns() - 1;
+        let rows = take_record_batch(&rows, &sort_to_indices(rows.column(number), None, None)?)?;
         let mut chosen = vec![false; old.num_rows()];
-        rows.column(0).as_primitive::<Int64Type>().values().iter().for_each(|row| chosen[*row as usize] = true);
-        Ok((chosen.into(), rows.columns()[1..].to_vec()))
+        rows.column(number).as_primitive::<Int64Type>().values().iter().for_each(|row| chosen[*row as usize] = true);
+        Ok((chosen.into(), rows.columns()[..number].to_vec()))
     }
 }
 
-/// The catalog in which the query of a DO UPDATE finds its rows.
-fn with_pairs(
-    catalog: &StatementCatalog,
-    old: &RecordBatch,
-    offered: &RecordBatch,
-) -> Result<StatementCatalog, SqlError> {
-    let numbered = |rows: &RecordBatch| {
-        let (mut fields, mut columns) = (rows.schema_ref().fields().to_vec(), rows.columns().to_vec());
-        fields.push(Arc::new(Field::new(ROW_NUMBER, DataType::Int64, false)));
-        columns.push(Arc::new(Int64Array::from_iter_values(0..rows.num_rows() as i64)));
-        relation_of(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
-    };
-    Ok(catalog.with_result(EXISTING, numbered(old)?).with_result(OFFERED, numbered(offered)?))
-}
-
-fn changed_positions(update: &ConflictUpdate, table: &Table) -> Result<Vec<usize>, SqlError> {
-    positions(table, &update.values.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>())
-}
-
-/// Adds the types of parameters in a DO UPDATE to the known ones.
-pub(crate) fn learn_types(
-    conflict: &OnConflict,
-    table: &Arc<Table>,
-    session: &Session,
-    catalog: &StatementCatalog,
-    known: &mut Vec<Option<SqlType>>,
-) -> Result<(), SqlError> {
-    let Some(update) = &conflict.update else { return Ok(()) };
-    let (given, update) = (
-        changed_positions(update, table)?,
-        update.resolved(&with_domain_defaults(table, &session.planning(catalog)), &conflict.shown)?,
-    );
-    let none = RecordBatch::new_empty(table.schema.arrow());
-    let catalog = with_pairs(catalog, &none, &none)?;
-    let planning = session.planning(&catalog).with_types(known);
-    if update.has_query() {
-        valued(&planning, &update.query(table)?, table, 1, &given)?;
-    } else {
-        values_of(&update, table, &given, &columns(table, &conflict.shown)?.0, &planning)?;
-    }
-    learn_of(&planning, known);
-    Ok(())
+/// The input of a DO UPDATE with subqueries, whose joins keep no order.
+fn numbered_pairs(old: &RecordBatch, offered: &RecordBatch) -> Result<RecordBatch, SqlError> {
+    let number = [Arc::new(Field::new("number", DataType::Int64, false))];
+    let fields = [&old.schema_ref().fields()[..], &offered.schema_ref().fields()[..], &number].concat();
+    let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..old.num_rows() as i64));
+    Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), [old.columns(), offered.columns(), &[numbers]].concat())?)
 }
 
 fn arbiters(
@@ -309,33 +269,6 @@ fn parts_of(
     let columns = constraint.columns.iter().filter_map(|id| table.schema.column(*id));
     let columns = columns.map(|column| Ok(ast::Expr::Identifier(ast::Ident::new(&column.name))));
     columns.chain(key.parts.iter().map(|part| normalized(part))).collect()
-}
-
-/// The columns for DO UPDATE: those of the existing row under the table's name, and those of the new row as `excluded`.
-fn columns(table: &Table, shown: &str) -> Result<(Arc<DFSchema>, SchemaRef), SqlError> {
-    let schema = table.schema.arrow();
-    let old = DFSchema::try_from_qualified_schema(TableReference::bare(shown), &schema)?;
-    let offered = DFSchema::try_from_qualified_schema(TableReference::bare("excluded"), &schema)?;
-    let fields: Vec<_> = schema.fields().iter().chain(schema.fields()).cloned().collect();
-    Ok((Arc::new(old.join(&offered)?), Arc::new(Schema::new(fields))))
-}
-
-/// Plans the values and the condition, in this order.
-fn values_of(
-    update: &ConflictUpdate,
-    table: &Table,
-    given: &[usize],
-    columns: &DFSchema,
-    planning: &Planning,
-) -> Result<Vec<Expr>, SqlError> {
-    let mut exprs = Vec::new();
-    for ((_, value), column) in update.values.iter().zip(columns_at(table, given)) {
-        exprs.push(planning.value(value, columns, Assignment::to(Clause::Update, &[column]))?.expr);
-    }
-    if let Some(condition) = &update.condition {
-        exprs.push(planning.value(condition, columns, Assignment::to(Clause::ConflictCondition, &[]))?.expr);
-    }
-    Ok(exprs)
 }
 
 pub(super) fn twice() -> SqlError {

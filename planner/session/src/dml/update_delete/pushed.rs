@@ -13,6 +13,7 @@ use meridian_client::cluster::Lock;
 use meridian_fragment::check_allowed;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
@@ -28,11 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::broadcast::{Cut, with_sides};
-use super::{Asked, SearchPlan, may_change, touches_keys};
+use super::{SearchPlan, may_change, touches_keys};
 use crate::ddl::constraints::{keys_of, referring};
 use crate::dml::constraint_checker::ConstraintChecker;
-use crate::dml::returning::{Written, returned_columns};
+use crate::dml::returning::returned_columns;
 use crate::dml::table_writer::commit_own;
+use crate::dml::write_context::WriteContext;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
@@ -57,23 +59,28 @@ pub(super) struct Pushed {
 }
 
 impl Session {
-    pub(super) async fn plan_change(&self, asked: &Asked<'_>) -> Result<(SearchPlan, Way), SqlError> {
-        let is_numbered = asked.change.is_numbered(&asked.table);
-        if let Some(detour) = self.detour(asked) {
-            return Ok((self.plan_search(asked, is_numbered).await?, Err(detour)));
+    pub(super) async fn plan_change(
+        &self,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+    ) -> Result<(SearchPlan, Way), SqlError> {
+        let is_numbered = change.needs_numbers();
+        if let Some(detour) = self.detour(change, context) {
+            return Ok((self.plan_search(change, context, is_numbered).await?, Err(detour)));
         }
         // A fragment repeats no row, so it needs no numbers.
-        let found = self.plan_search(asked, false).await?;
-        match self.push(asked, &found)? {
-            Err(detour) if is_numbered => Ok((self.plan_search(asked, true).await?, Err(detour))),
+        let found = self.plan_search(change, context, false).await?;
+        match self.push(change, context, &found)? {
+            Err(detour) if is_numbered => Ok((self.plan_search(change, context, true).await?, Err(detour))),
             way => Ok((found, way)),
         }
     }
 
     /// Why the gateway needs the rows, whatever the query is.
-    fn detour(&self, asked: &Asked<'_>) -> Option<Detour> {
-        let Asked { change, ref table, catalog, .. } = *asked;
-        let is_update = change.values.is_some();
+    fn detour(&self, change: &BoundChange, context: &WriteContext<'_>) -> Option<Detour> {
+        let table = &change.table;
+        let catalog = context.catalog;
+        let is_update = change.assigned.is_some();
         let event = if is_update { TriggerEvent::Update } else { TriggerEvent::Delete };
         let fires = catalog
             .triggers()
@@ -102,8 +109,8 @@ impl Session {
         reasons.into_iter().find_map(|(applies, detour)| applies.then_some(detour))
     }
 
-    fn push(&self, asked: &Asked<'_>, found: &SearchPlan) -> Result<Way, SqlError> {
-        let table = &asked.table;
+    fn push(&self, change: &BoundChange, context: &WriteContext<'_>, found: &SearchPlan) -> Result<Way, SqlError> {
+        let table = &change.table;
         if found.query.is::<KeyedExec>() {
             return Ok(Err("the row is read by its key"));
         }
@@ -117,6 +124,7 @@ impl Session {
         let Some((mut fragment, scan)) = fragment.zip(cut.scan).filter(|_| cut.sides.len() <= JOINS_MAX) else {
             return Ok(Err(if cut.is_empty { "no chunk has such rows" } else { "data nodes cannot run the query" }));
         };
+        let returning = change.returning.as_ref();
         let mut change = wire::RowChange { spares_twins: found.spares_twins, ..wire::RowChange::default() };
         match &found.maker {
             Some(maker) => fragment = maker.ship(&fragment, &found.computed, &self.gateway.base, &mut change)?,
@@ -127,12 +135,12 @@ impl Session {
             return Ok(Err("data nodes cannot evaluate an expression"));
         }
         let all = || (0..found.written.fields().len()).collect();
-        let returned = found.returning.as_ref().map_or_else(Vec::new, |of| of.positions(table).unwrap_or_else(all));
+        let returned = returning.map_or_else(Vec::new, |returning| returning.positions.clone().unwrap_or_else(all));
         change.returned =
             returned.iter().map(|at| change.new_columns.get(*at).map_or(*at as u32, |new| *new)).collect();
         Ok(Ok(Pushed {
             scan: Arc::new(scan.with_fragment(fragment)?),
-            sides: cut.sides.into_iter().map(|side| stoppable(side, asked.cancel)).collect::<Result<_, _>>()?,
+            sides: cut.sides.into_iter().map(|side| stoppable(side, context.cancel)).collect::<Result<_, _>>()?,
             change,
             returned: Arc::new(found.written.project(&returned)?),
         }))
@@ -170,12 +178,14 @@ impl Session {
     /// Returns the number of changed rows, and the result of RETURNING.
     pub(super) async fn change_on_nodes(
         &mut self,
-        asked: &Asked<'_>,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
         found: &SearchPlan,
         pushed: &Pushed,
         snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
-        let Asked { change, ref table, catalog, cancel, .. } = *asked;
+        let WriteContext { catalog, cancel, .. } = *context;
+        let table = &change.table;
         // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
         let (mut own, mut row_count, mut outcome) = (None, 0, None);
         let transaction = self.writes(&mut own).id();
@@ -192,7 +202,7 @@ impl Session {
             // The last write may be the commit, and an error of RETURNING must come before it.
             if round.is_last {
                 let rows = concat_batches(&pushed.returned, &std::mem::take(&mut rounds.returned))?;
-                outcome = self.returned_by_nodes(asked, found, rows).await?;
+                outcome = self.returned_by_nodes(change, context, rows).await?;
             }
             let is_all = round.is_last && self.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
@@ -208,16 +218,15 @@ impl Session {
 
     async fn returned_by_nodes(
         &self,
-        asked: &Asked<'_>,
-        found: &SearchPlan,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
         rows: RecordBatch,
     ) -> Result<Option<Outcome>, SqlError> {
-        let Asked { change, ref table, catalog, parameters, cancel } = *asked;
-        let Some(returning) = &found.returning else { return Ok(None) };
-        if returning.positions(table).is_some() {
+        let Some(returning) = &change.returning else { return Ok(None) };
+        if returning.positions.is_some() {
             return returned_columns(rows, change.tag()).map(Some);
         }
-        self.returned(returning, Written { table, rows, catalog }, parameters, change.tag(), cancel).await.map(Some)
+        self.returned(returning, &rows, change.tag(), context).await.map(Some)
     }
 }
 

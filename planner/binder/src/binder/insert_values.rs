@@ -1,0 +1,135 @@
+//! The VALUES of an INSERT. Only cells that cannot be read straight into their columns are bound.
+
+use std::sync::Arc;
+
+use meridian_planner_syntax::statements::insert::InsertColumns;
+use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::schema::Column;
+
+use super::clause::Clause;
+use super::insert::listed_positions;
+use super::literals::PARAMETERS_MAX;
+use super::targets::NewValue;
+use super::{Binder, Parameter};
+use crate::Result;
+use crate::statement::{BoundSource, CellGroup};
+use crate::tree::Expr;
+use crate::types::Type;
+
+/// Most cells that one plan computes. The optimizer's time grows faster than a select list.
+const GROUP_CELLS_MAX: usize = 500;
+
+/// Values with their rows and columns.
+type PlacedValues = Vec<((usize, usize), NewValue)>;
+
+impl Binder<'_> {
+    /// The source, and the positions of its columns in the table.
+    pub(super) fn inserted_values(
+        &mut self,
+        table: &Table,
+        columns: &InsertColumns,
+        values: &Arc<Values>,
+    ) -> Result<(BoundSource, Vec<usize>)> {
+        self.level().clause = if values.rows == 1 { Clause::SingleRow } else { Clause::Values };
+        let is_default = |index| (0..values.rows).all(|row| matches!(values.cell(row, index), Cell::Default));
+        let mut given = listed_positions(table, columns, values.width, is_default)?;
+        let part_count = self.state().parts.len();
+        let mut cells = Vec::new();
+        if columns.are_whole() {
+            cells = self.computed_cells(table, &given, values)?;
+        } else {
+            for row in 0..values.rows {
+                let mut whole = self.whole_cells(table, columns, values, row)?;
+                self.fill_defaults(table, &mut whole)?;
+                given = whole.iter().map(|new| new.position).collect();
+                cells.extend(whole.into_iter().enumerate().map(|(index, new)| ((row, index), new)));
+            }
+        }
+        if self.level().query.sets.is_empty() {
+            return Ok((BoundSource::Values(Arc::clone(values), self.cell_groups(table, cells)?), given));
+        }
+        // A set makes a query of the row, with its constants.
+        self.level().query.sets.clear();
+        self.state().parts.truncate(part_count);
+        let row = self.whole_cells(table, columns, values, 0)?;
+        let (rows, given) = self.new_values(table, row, None)?;
+        Ok((BoundSource::Query(rows), given))
+    }
+
+    fn whole_cells(
+        &mut self,
+        table: &Table,
+        columns: &InsertColumns,
+        values: &Values,
+        row: usize,
+    ) -> Result<Vec<NewValue>> {
+        let cells = (0..values.width).map(|index| self.cell(values, row, index)).collect::<Result<_>>()?;
+        self.inserted_row(table, columns, cells)
+    }
+
+    /// `None` for DEFAULT.
+    fn cell(&mut self, values: &Values, row: usize, index: usize) -> Result<Option<Expr>> {
+        match values.cell(row, index) {
+            Cell::Expression(written) => self.expr(written).map(Some),
+            _ => values.expression(row, index)?.map(|written| self.expr(&written)).transpose(),
+        }
+    }
+
+    pub(super) fn computed_cells(&mut self, table: &Table, given: &[usize], values: &Values) -> Result<PlacedValues> {
+        let types: Vec<SqlType> =
+            given.iter().map(|position| self.input_type(&table.schema.columns[*position])).collect();
+        if self.parameters.may_grow {
+            self.type_cell_parameters(values, &types);
+        }
+        let mut cells = Vec::new();
+        for row in 0..values.rows {
+            for (index, position) in given.iter().enumerate() {
+                if values.is_plain(row, index, &types[index]) {
+                    continue;
+                }
+                let value = match self.cell(values, row, index)? {
+                    None => self.default_of(&table.schema.columns[*position])?,
+                    value => value,
+                };
+                cells.extend(value.map(|value| ((row, index), NewValue::whole(*position, Some(value)))));
+            }
+        }
+        Ok(cells)
+    }
+
+    pub(super) fn cell_groups(&mut self, table: &Table, cells: PlacedValues) -> Result<Vec<CellGroup>> {
+        let group_count = cells.len().div_ceil(GROUP_CELLS_MAX);
+        let mut cells = cells.into_iter();
+        let group = |_| {
+            let (places, values) = cells.by_ref().take(GROUP_CELLS_MAX).unzip();
+            Ok(CellGroup { places, row: self.new_values(table, values, None)?.0 })
+        };
+        (0..group_count).map(group).collect()
+    }
+
+    /// The type by which a column's values are read from clients. The catalog has strings for a composite type.
+    fn input_type(&mut self, column: &Column) -> SqlType {
+        let user_type = column.modifier.and_then(Modifier::type_oid).map(|_| self.state().targets.column(column).of);
+        let composite = user_type.filter(|user_type| user_type.composite().is_some());
+        composite.map_or_else(|| column.sql_type.clone(), |composite| composite.sql_type(None))
+    }
+
+    /// A parameter that is a whole cell has its column's type, whatever the expressions of other cells do with it.
+    fn type_cell_parameters(&mut self, values: &Values, types: &[SqlType]) {
+        for (index, sql_type) in types.iter().enumerate() {
+            let typed = Parameter::Typed(Type::of_sql(sql_type).0);
+            for row in (0..values.rows).filter(|row| values.is_plain(*row, index, sql_type)) {
+                let Cell::Parameter(number @ ..=PARAMETERS_MAX) = *values.cell(row, index) else { continue };
+                let all = &mut self.parameters.all;
+                all.resize(all.len().max(number), Parameter::Open);
+                if all[number - 1] == Parameter::Open || all[number - 1] == typed {
+                    all[number - 1] = Parameter::declared(sql_type);
+                    self.state().cell_parameters.push((number - 1, sql_type.clone()));
+                }
+            }
+        }
+    }
+}

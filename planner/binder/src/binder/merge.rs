@@ -1,0 +1,190 @@
+//! MERGE. One join evaluates the source, ON and the conditions of WHEN, and gives each row the number of its action.
+//! An action is an UPDATE, a DELETE or an INSERT over the rows with its number.
+
+use std::sync::Arc;
+
+use meridian_planner_syntax::statements::insert::InsertColumns;
+use meridian_planner_syntax::statements::update_delete::{WriteTarget, foreign_form};
+use meridian_proto::catalog::Table;
+use sqlparser::ast::{self, MergeAction, MergeClauseKind};
+
+use super::Binder;
+use super::clause::Clause;
+use super::errors::syntax;
+use super::literals::integer;
+use super::operators::and;
+use super::scope::with_volatility;
+use crate::Result;
+use crate::output::{ColumnUse, OutputQuery, TARGET, references};
+use crate::registry::{Implementation, Volatility};
+use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION};
+use crate::tree::{Case, ColumnRef, Expr, From, Join, JoinKind, Node, Test};
+use crate::types::Type;
+
+/// The columns that the join adds to those of its relations.
+const ACTION: ColumnRef = ColumnRef { up: 0, relation: usize::MAX, position: 0 };
+const ROW_NUMBER: ColumnRef = ColumnRef { position: 1, ..ACTION };
+
+#[derive(Default)]
+struct WhenClauses {
+    matched: ActionChoice,
+    unmatched: ActionChoice,
+    changes: Vec<BoundChange>,
+    /// The rows of each INSERT, and the positions of their columns.
+    inserts: Vec<(OutputQuery, Vec<usize>)>,
+}
+
+/// The conditions for matched rows or for the others, with the numbers of their actions.
+#[derive(Default)]
+struct ActionChoice {
+    branches: Vec<(Expr, Expr)>,
+    otherwise: Option<Expr>,
+}
+
+impl Binder<'_> {
+    pub(super) fn merge_statement(&mut self, merge: &ast::Merge) -> Result<BoundMerge> {
+        let table = self.scan_target(&WriteTarget::of_factor(&merge.table)?)?;
+        let source = self.seeing(TARGET + 1, |binder| binder.factor(&merge.source))?;
+        self.check_names(TARGET, TARGET + 1)?;
+        let mut on = self.condition(&merge.on, Clause::JoinCondition)?;
+        let mut clauses = WhenClauses::default();
+        for (number, clause) in (0..).zip(&merge.clauses) {
+            let first_visible = if clause.clause_kind == MergeClauseKind::Matched { TARGET } else { TARGET + 1 };
+            self.seeing(first_visible, |binder| binder.when_clause(&table, clause, number, &mut clauses))?;
+        }
+        let WhenClauses { matched, unmatched, mut changes, inserts } = clauses;
+        // As a part of ON, the bounds of the only clause can prune chunks.
+        if let ([_], [(condition, _)]) = (merge.clauses.as_slice(), matched.branches.as_slice()) {
+            let bounds = condition.terms().into_iter().filter(|term| is_bound(term));
+            on = and(on.terms().into_iter().chain(bounds).cloned().collect());
+        }
+        let mut action = matched.into_number();
+        let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile;
+        if !inserts.is_empty() {
+            let branches = vec![(self.is_matched(&table), action)];
+            action = ActionChoice { branches, otherwise: Some(unmatched.into_number()) }.into_number();
+        }
+
+        let width = if changes.is_empty() { 0 } else { table.schema.columns.len() };
+        let mut inputs: Vec<ColumnRef> = references(TARGET, width).collect();
+        for rows in changes.iter().map(|change| &change.rows).chain(inserts.iter().map(|(rows, _)| rows)) {
+            self.add_joined_inputs(&rows.query, &mut inputs);
+        }
+        let mut join = self.merge_join(source, on.clone(), !inserts.is_empty(), &inputs, action);
+        if changes.iter().any(BoundChange::needs_numbers) {
+            join.number_target_rows(Some(&on));
+            inputs.insert(width, ROW_NUMBER);
+            let number = ("number".to_owned(), Expr::new(Node::Column(ROW_NUMBER), Type::Int8));
+            changes.iter_mut().for_each(|change| change.rows.insert(width, vec![number.clone()], ColumnUse::Internal));
+        }
+        inputs.push(ACTION);
+        changes.iter_mut().for_each(|change| change.rows.inputs = Some(inputs.clone()));
+        let insert = |(rows, given)| {
+            let source = BoundSource::Query(OutputQuery { inputs: Some(inputs.clone()), ..rows });
+            BoundInsert { table: Arc::clone(&table), given, source, conflict: None, returning: None }
+        };
+        let unmatched = inserts.into_iter().map(insert).collect();
+        Ok(BoundMerge { table, join, matched: changes, unmatched, is_volatile })
+    }
+
+    fn merge_join(
+        &mut self,
+        source: From,
+        on: Expr,
+        keeps_unmatched: bool,
+        inputs: &[ColumnRef],
+        action: Expr,
+    ) -> OutputQuery {
+        let columns = self.supplied(inputs).into_iter().chain([("action".to_owned(), action)]);
+        let mut query = std::mem::take(&mut self.level().query);
+        (query.names, query.targets) = columns.unzip();
+        let target = From::Relation(TARGET);
+        let join = if keeps_unmatched {
+            Join { kind: JoinKind::Left, left: source, right: target, condition: Some(on) }
+        } else {
+            query.condition = Some(on);
+            Join { kind: JoinKind::Inner, left: target, right: source, condition: None }
+        };
+        query.from = Some(From::Join(Box::new(join)));
+        OutputQuery::new(with_volatility(query), ColumnUse::Internal)
+    }
+
+    /// Whether the outer join has found a row of the target. A column without NULLs spares the scan a marker.
+    fn is_matched(&mut self, table: &Table) -> Expr {
+        let required = table.schema.columns.iter().position(|column| column.not_null && column.modifier.is_none());
+        self.level().query.relations[TARGET].has_marker |= required.is_none();
+        let position = required.unwrap_or(table.schema.columns.len());
+        let (_, witness) = self.supplied(&[ColumnRef { up: 0, relation: TARGET, position }]).remove(0);
+        Expr::new(Node::Test(Box::new(witness), Test::NotNull), Type::Bool)
+    }
+
+    fn when_clause(
+        &mut self,
+        table: &Arc<Table>,
+        clause: &ast::MergeClause,
+        number: i32,
+        clauses: &mut WhenClauses,
+    ) -> Result<()> {
+        let choice = match clause.clause_kind {
+            MergeClauseKind::Matched => &mut clauses.matched,
+            MergeClauseKind::NotMatched | MergeClauseKind::NotMatchedByTarget => &mut clauses.unmatched,
+            MergeClauseKind::NotMatchedBySource => return Err(foreign_form()),
+        };
+        if choice.otherwise.is_some() {
+            return Err(syntax("unreachable WHEN clause specified after unconditional WHEN clause"));
+        }
+        let chosen = if matches!(clause.action, MergeAction::DoNothing { .. }) { NO_ACTION } else { number };
+        let chosen = integer(chosen);
+        match &clause.predicate {
+            Some(written) => choice.branches.push((self.condition(written, Clause::MergeCondition)?, chosen)),
+            None => choice.otherwise = Some(chosen),
+        }
+        let is_chosen = Some(self.operator("=", vec![Expr::new(Node::Column(ACTION), Type::Int4), integer(number)])?);
+        match &clause.action {
+            MergeAction::DoNothing { .. } => {}
+            MergeAction::Delete { .. } => clauses.changes.push(self.changed_rows(table, None, is_chosen)?),
+            MergeAction::Update(ast::MergeUpdateExpr {
+                kind: ast::MergeUpdateKind::Set(assignments),
+                update_predicate: None,
+                delete_predicate: None,
+                ..
+            }) => clauses.changes.push(self.changed_rows(table, Some(assignments), is_chosen)?),
+            MergeAction::Insert(ast::MergeInsertExpr {
+                columns,
+                kind: ast::MergeInsertKind::Values(values),
+                insert_predicate: None,
+                ..
+            }) if values.rows.len() == 1 => {
+                self.level().clause = Clause::SingleRow;
+                let cells =
+                    values.rows[0].content.iter().map(|cell| self.value_or_default(cell)).collect::<Result<_>>()?;
+                let row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
+                clauses.inserts.push(self.new_values(table, row, is_chosen)?);
+            }
+            _ => return Err(foreign_form()),
+        }
+        Ok(())
+    }
+}
+
+impl ActionChoice {
+    fn into_number(self) -> Expr {
+        let Self { branches, otherwise } = self;
+        let otherwise = otherwise.unwrap_or_else(|| integer(NO_ACTION));
+        if branches.is_empty() {
+            return otherwise;
+        }
+        Expr::new(Node::Case(Box::new(Case { operand: None, branches, otherwise: Some(otherwise) })), Type::Int4)
+    }
+}
+
+/// Whether a term only compares columns and fixed values, so that it may also see rows that have no match.
+fn is_bound(term: &Expr) -> bool {
+    let Node::Call(call) = &term.node else { return false };
+    let is_fixed = |value: &Expr| {
+        value.volatility() < Volatility::Volatile
+            && !value.any(&mut |part, _| matches!(part.node, Node::Column(_) | Node::Subquery(..)))
+    };
+    matches!(call.function.implementation, Implementation::Compare(_))
+        && call.arguments.iter().all(|value| matches!(value.node, Node::Column(_)) || is_fixed(value))
+}

@@ -1,0 +1,275 @@
+//! The written table in the scope of a statement, and the clauses that all writes share: SET and RETURNING.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statements::assignments::{
+    AssignedColumn, SetItem, is_default, set_items, wrong_value_count,
+};
+use meridian_planner_syntax::statements::update_delete::WriteTarget;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::GENERATED_ALWAYS;
+use sqlparser::ast;
+
+use super::clause::Clause;
+use super::errors::syntax;
+use super::literals::integer;
+use super::scope::{Level, with_volatility};
+use super::subqueries::linked;
+use super::{Binder, Purpose};
+use crate::Result;
+use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
+use crate::registry::Handle;
+use crate::statement::BoundReturning;
+use crate::table_columns::{position_of, visible_count, why_generated};
+use crate::tree::{self, ColumnRef, Expr, Node, Query, Source, Sublink};
+use crate::types::{Field, Type};
+
+/// The new value of a column.
+pub(super) struct NewValue {
+    pub position: usize,
+    /// `None` for DEFAULT.
+    pub value: Option<Expr>,
+    /// Whether only fields or elements are assigned, so that further ones may follow.
+    is_partial: bool,
+}
+
+impl Binder<'_> {
+    /// Binds within a new level, whose query is not needed afterwards.
+    pub(super) fn in_scope<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.levels.push(Level::default());
+        let bound = bind(self);
+        self.levels.pop();
+        bound
+    }
+
+    /// Adds the target as a relation that is scanned. No CTE hides it.
+    pub(super) fn scan_target(&mut self, target: &WriteTarget) -> Result<Arc<Table>> {
+        let targets = self.state().targets;
+        let table = targets.target(&target.name)?;
+        self.add_table(target, &table, targets.scan(&target.name, &table)?)?;
+        Ok(table)
+    }
+
+    /// The relation has all stored columns, since a tombstone names its row by them. Dropped ones are out of scope.
+    pub(super) fn add_table(&mut self, target: &WriteTarget, table: &Table, handle: Handle) -> Result<()> {
+        let columns = self.fields_at(table, 0..table.schema.columns.len());
+        let bound = tree::Table {
+            name: Name { schema: Some(table.namespace.clone()), name: table.name.clone() },
+            columns: columns.clone(),
+            domains: table.schema.columns.iter().map(Column::domain_oid).collect(),
+            key: Vec::new(),
+            is_hypertable: table.hypertable().is_some(),
+            handle,
+        };
+        let source = Source::Table { table: Box::new(bound), is_only: target.is_only, sample: None };
+        let index = self.add_relation(target.visible_name().to_owned(), None, columns, source)?;
+        let item = &mut self.level().items[index];
+        item.columns.truncate(visible_count(table));
+        item.schema.take_if(|_| target.visible_name() != table.name);
+        Ok(())
+    }
+
+    pub(super) fn fields_at(&mut self, table: &Table, positions: impl Iterator<Item = usize>) -> Vec<Field> {
+        let targets = self.state().targets;
+        positions.map(|position| targets.column(&table.schema.columns[position])).collect()
+    }
+
+    pub(super) fn target_columns(&mut self) -> Vec<(String, Expr)> {
+        columns_of(TARGET, &self.level().query.relations[TARGET].columns)
+    }
+
+    pub(super) fn set_clause(&mut self, table: &Table, assignments: &[ast::Assignment]) -> Result<Vec<NewValue>> {
+        self.level().clause = Clause::Update;
+        let mut all = Vec::new();
+        for item in set_items(assignments)? {
+            let pairs = match item {
+                SetItem::Value(column, value) => vec![(column, self.value_or_default(value)?)],
+                SetItem::Row(columns, row) => {
+                    let values = self.values_of_row(row, columns.len())?;
+                    columns.into_iter().zip(values.into_iter().map(Some)).collect()
+                }
+            };
+            for (column, value) in pairs {
+                let position = position_of(table, &column.name)?;
+                if let Some(detail) =
+                    why_generated(table, &table.schema.columns[position], false).filter(|_| value.is_some())
+                {
+                    let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
+                    return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
+                }
+                let old = Expr::column(TARGET, position, &self.level().query.relations[TARGET].columns[position]);
+                self.add_value(&mut all, position, &column, old, value)?;
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn value_or_default(&mut self, written: &ast::Expr) -> Result<Option<Expr>> {
+        (!is_default(written)).then(|| self.expr(written)).transpose()
+    }
+
+    /// Notes a value for a column, or for a part of its `old` value.
+    pub(super) fn add_value(
+        &mut self,
+        all: &mut Vec<NewValue>,
+        position: usize,
+        column: &AssignedColumn,
+        old: Expr,
+        mut value: Option<Expr>,
+    ) -> Result<()> {
+        let is_partial = !column.path.is_empty();
+        let earlier = all.iter().position(|known| known.position == position).map(|index| all.remove(index));
+        if earlier.as_ref().is_some_and(|earlier| !(earlier.is_partial && is_partial)) {
+            return Err(syntax(format!("multiple assignments to same column \"{}\"", column.name)));
+        }
+        if is_partial {
+            let part =
+                value.ok_or_else(|| SqlError::unsupported("cannot set a subfield or an array element to DEFAULT"))?;
+            let whole = earlier.and_then(|earlier| earlier.value).unwrap_or(old);
+            value = Some(self.assign(whole, &column.name, &column.path, part)?);
+        }
+        all.push(NewValue { position, value, is_partial });
+        Ok(())
+    }
+
+    /// The values of `SET (a, b) = row`. A subquery becomes a set of one record, since a set is computed once.
+    fn values_of_row(&mut self, row: &ast::Expr, count: usize) -> Result<Vec<Expr>> {
+        let fields = if let ast::Expr::Subquery(query) = row {
+            let index = self.level().query.sets.len();
+            // A last field keeps the optimizer from taking two equal volatile subqueries for one.
+            let record = linked(Sublink::Value, self.subquery_of_rows(query, Some(integer(index as i32)))?);
+            let row_type = record.of.clone();
+            let set = self.built_in("unnest", vec![Expr::new(Node::Array(vec![record]), row_type.clone().array())])?;
+            self.level().query.sets.push(set);
+            let mut fields = self.fields(&Expr::new(Node::Set(index), row_type))?;
+            fields.pop();
+            fields
+        } else {
+            self.expr(row).and_then(|record| self.fields(&record))?
+        };
+        if fields.len() != count {
+            return Err(wrong_value_count());
+        }
+        Ok(fields.into_iter().map(|(_, value)| value).collect())
+    }
+
+    /// The DEFAULT of a column, or of its domain.
+    pub(super) fn default_of(&mut self, column: &Column) -> Result<Option<Expr>> {
+        let of_domain = || self.catalog.domain_by_oid(column.domain_oid()?)?.0.value.default.clone();
+        let Some(text) = column.default.clone().or_else(of_domain) else { return Ok(None) };
+        let value = self.seeing(usize::MAX, |binder| binder.expr(&parse_expression(&text)?));
+        Ok(Some(Expr { place: None, ..value.map_err(SqlError::without_place)? }))
+    }
+
+    /// Replaces each DEFAULT by its value.
+    pub(super) fn fill_defaults(&mut self, table: &Table, values: &mut [NewValue]) -> Result<()> {
+        for new in values.iter_mut().filter(|new| new.value.is_none()) {
+            new.value = Some(self.default_of(&table.schema.columns[new.position])?.unwrap_or_else(null));
+        }
+        Ok(())
+    }
+
+    /// A query without FROM for the values other than DEFAULT, and the positions of their columns.
+    pub(super) fn new_values(
+        &mut self,
+        table: &Table,
+        values: Vec<NewValue>,
+        condition: Option<Expr>,
+    ) -> Result<(OutputQuery, Vec<usize>)> {
+        let (positions, targets): (Vec<_>, Vec<_>) =
+            values.into_iter().filter_map(|new| Some((new.position, new.value?))).unzip();
+        let columns = self.fields_at(table, positions.iter().copied());
+        let names = columns.iter().map(|column| column.name.clone()).collect();
+        // The relations tell which of their columns are bare NULLs.
+        let scope = &mut self.level().query;
+        let relations = std::mem::take(&mut scope.relations);
+        let query =
+            Query { relations, sets: std::mem::take(&mut scope.sets), targets, names, condition, ..Query::default() };
+        let mut rows = self.assigned_to(with_volatility(query), columns)?;
+        self.level().query.relations = std::mem::take(&mut Arc::make_mut(&mut rows.query).relations);
+        Ok((rows, positions))
+    }
+
+    pub(super) fn assigned_to(&mut self, query: Query, columns: Vec<Field>) -> Result<OutputQuery> {
+        let query = self.assigned(query, Purpose { columns: &columns, ..Purpose::default() })?;
+        Ok(OutputQuery {
+            query: query.into(),
+            uses: columns.into_iter().map(ColumnUse::Assigned).collect(),
+            inputs: None,
+        })
+    }
+
+    /// Binds RETURNING. Its input has the target's columns, and then those that it reads of other relations.
+    pub(super) fn returning(
+        &mut self,
+        table: &Table,
+        items: &[ast::SelectItem],
+        usage: ColumnUse,
+    ) -> Result<BoundReturning> {
+        self.level().clause = Clause::Returning;
+        let columns = items.iter().map(|item| self.select_item(item)).collect::<Result<Vec<_>>>()?;
+        let (names, targets) = columns.into_iter().flatten().unzip();
+        let mut query = with_volatility(Query { names, targets, ..Query::default() });
+        self.settle(&mut query, &|_| None)?;
+        let mut inputs = references(TARGET, table.schema.columns.len()).collect();
+        self.add_joined_inputs(&query, &mut inputs);
+        let positions = plain_positions(table, &query);
+        Ok(BoundReturning { rows: OutputQuery { inputs: Some(inputs), ..OutputQuery::new(query, usage) }, positions })
+    }
+
+    /// Adds the columns that a query reads of the level's relations other than the target.
+    pub(super) fn add_joined_inputs(&mut self, query: &Query, inputs: &mut Vec<ColumnRef>) {
+        let joined = TARGET + 1..self.level().query.relations.len();
+        query.any(&mut |part, depth| {
+            if let Node::Column(column) = part.node
+                && column.up == depth
+                && joined.contains(&column.relation)
+            {
+                let input = ColumnRef { up: 0, ..column };
+                inputs.extend((!inputs.contains(&input)).then_some(input));
+            }
+            false
+        });
+    }
+
+    /// The columns of the level by which its plan supplies the inputs of a later one.
+    pub(super) fn supplied(&mut self, inputs: &[ColumnRef]) -> Vec<(String, Expr)> {
+        let relations = &self.level().query.relations;
+        let marker = Field::new("row", Type::Bool);
+        let column = |input: &ColumnRef| {
+            let field = relations[input.relation].columns.get(input.position).unwrap_or(&marker);
+            (field.name.clone(), Expr::column(input.relation, input.position, field))
+        };
+        inputs.iter().map(column).collect()
+    }
+}
+
+impl NewValue {
+    pub(super) fn whole(position: usize, value: Option<Expr>) -> Self {
+        Self { position, value, is_partial: false }
+    }
+}
+
+pub(super) fn null() -> Expr {
+    Expr::new(Node::Literal(None), Type::Unknown)
+}
+
+fn plain_positions(table: &Table, query: &Query) -> Option<Vec<usize>> {
+    let mut positions = Vec::with_capacity(query.names.len());
+    for (name, value) in query.names.iter().zip(&query.targets) {
+        let Node::Column(ColumnRef { relation: TARGET, position, .. }) = value.node else { return None };
+        let column = table.schema.columns.get(position)?;
+        // Only a plan describes a composite type.
+        let has_user_type = column.modifier.and_then(Modifier::type_oid).is_some();
+        if column.name != *name || has_user_type || positions.contains(&position) {
+            return None;
+        }
+        positions.push(position);
+    }
+    Some(positions)
+}

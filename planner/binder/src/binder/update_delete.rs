@@ -1,0 +1,66 @@
+//! UPDATE and DELETE. The target is the first relation of one scope, which FROM, WHERE, SET and RETURNING share.
+
+use std::sync::Arc;
+
+use meridian_planner_syntax::statements::update_delete::ChangeClauses;
+use meridian_proto::catalog::Table;
+use sqlparser::ast;
+
+use super::Binder;
+use super::clause::Clause;
+use super::scope::Item;
+use crate::Result;
+use crate::output::{ColumnUse, TARGET};
+use crate::statement::BoundChange;
+use crate::table_columns::visible_count;
+use crate::tree::{Expr, From};
+
+impl Binder<'_> {
+    /// `usage` is that of the columns of RETURNING.
+    pub(super) fn change(&mut self, clauses: &ChangeClauses<'_>, usage: ColumnUse) -> Result<BoundChange> {
+        let table = self.scan_target(&clauses.target)?;
+        let width = table.schema.columns.len();
+        self.level().query.from = Some(From::Relation(TARGET));
+        self.from(clauses.from)?;
+        let condition = clauses.condition.map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let returning = clauses.returning.map(|items| self.returning(&table, items, usage)).transpose()?;
+        // ALTER COLUMN computes a new column from the dropped one.
+        if visible_count(&table) < width {
+            let dropped = self.target_columns().split_off(visible_count(&table));
+            self.level().items.insert(0, Item::new(None, dropped));
+        }
+        let mut change = self.changed_rows(&table, clauses.assignments, condition)?;
+        if let Some(inputs) = returning.as_ref().and_then(|returning| returning.rows.inputs.as_ref()) {
+            change.carried_count = inputs.len() - width;
+            change.rows.insert(width, self.supplied(&inputs[width..]), ColumnUse::Internal);
+        }
+        let scope = std::mem::take(&mut self.level().query);
+        let query = Arc::make_mut(&mut change.rows.query);
+        query.relations = scope.relations;
+        query.from = scope.from;
+        Ok(BoundChange { returning, ..change })
+    }
+
+    /// The change of the rows that satisfy a condition. Its query has no FROM yet.
+    pub(super) fn changed_rows(
+        &mut self,
+        table: &Arc<Table>,
+        assignments: Option<&[ast::Assignment]>,
+        condition: Option<Expr>,
+    ) -> Result<BoundChange> {
+        let values = self.set_clause(table, assignments.unwrap_or_default())?;
+        let assigned = assignments.map(|_| values.iter().map(|new| new.position).collect());
+        let (mut rows, computed) = self.new_values(table, values, condition)?;
+        rows.insert(0, self.target_columns(), ColumnUse::External);
+        let is_joined = self.level().query.relations.len() > 1;
+        Ok(BoundChange {
+            table: Arc::clone(table),
+            rows,
+            assigned,
+            computed,
+            carried_count: 0,
+            is_joined,
+            returning: None,
+        })
+    }
+}

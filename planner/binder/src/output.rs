@@ -1,0 +1,168 @@
+//! The queries of a statement that writes. Each becomes one plan, and says where its columns go.
+
+use std::sync::Arc;
+
+use crate::deeper;
+use crate::registry::{self, Function, Implementation, Volatility};
+use crate::tree::{Aggregate, Call, ColumnRef, Expr, From, Node, Query, Relation, Source, Window};
+use crate::types::{Field, Type};
+
+/// Index of the written table among the relations of a write.
+pub const TARGET: usize = 0;
+
+#[derive(Clone, Debug)]
+pub struct OutputQuery {
+    pub query: Arc<Query>,
+    pub uses: Vec<ColumnUse>,
+    /// The meaning of each column of the rows that the session supplies in place of FROM, as for RETURNING.
+    pub inputs: Option<Vec<ColumnRef>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnUse {
+    /// The value leaves the plan as clients and tables hold it.
+    External,
+    /// A later plan reads the value as this one holds it.
+    Internal,
+    /// The value is converted for a table's column.
+    Assigned(Field),
+}
+
+impl OutputQuery {
+    pub(crate) fn new(query: impl Into<Arc<Query>>, usage: ColumnUse) -> Self {
+        let query = query.into();
+        Self { uses: vec![usage; query.names.len()], query, inputs: None }
+    }
+
+    /// Adds columns before the one at `position`. The query must have no groups and no DISTINCT.
+    pub(crate) fn insert(&mut self, position: usize, columns: Vec<(String, Expr)>, usage: ColumnUse) {
+        let query = Arc::make_mut(&mut self.query);
+        query.order.iter_mut().filter(|order| order.by >= position).for_each(|order| order.by += columns.len());
+        self.uses.splice(position..position, vec![usage; columns.len()]);
+        let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+        query.names.splice(position..position, names);
+        query.targets.splice(position..position, values);
+    }
+
+    /// Numbers the rows of the target before they are joined. The number follows the target's columns.
+    pub(crate) fn number_target_rows(&mut self, condition: Option<&Expr>) {
+        let target = &mut Arc::make_mut(&mut self.query).relations[TARGET];
+        let width = target.columns.len();
+        // The optimizer moves no condition below a window function, so all chunks would be read.
+        let terms: Vec<Expr> =
+            condition.into_iter().flat_map(Expr::terms).filter(|term| restricts_target(term)).cloned().collect();
+        let (mut names, mut targets): (Vec<_>, Vec<_>) = columns_of(TARGET, &target.columns).into_iter().unzip();
+        // The marker of the whole row keeps its position.
+        names.extend(["row", "number"].map(str::to_owned));
+        targets.extend([Expr::new(Node::Constant(true.into()), Type::Bool), Expr::new(Node::Window(0), Type::Int8)]);
+        let numbered = Query {
+            relations: vec![target.clone()],
+            from: Some(From::Relation(TARGET)),
+            condition: (!terms.is_empty()).then(|| Expr::new(Node::And(terms), Type::Bool)),
+            windows: vec![row_number()],
+            names,
+            targets,
+            ..Query::default()
+        };
+        let columns = numbered.columns();
+        let number = columns_of(TARGET, &columns).split_off(width + 1);
+        *target = Relation {
+            alias: target.alias.clone(),
+            columns,
+            source: Source::Query(numbered.into()),
+            has_marker: false,
+        };
+        self.insert(width, number, ColumnUse::External);
+    }
+
+    /// Whether the values can be computed row by row, without a plan.
+    #[must_use]
+    pub fn is_scalar(&self) -> bool {
+        self.query.sets.is_empty() && !self.query.any(&mut |part, _| matches!(part.node, Node::Subquery(..)))
+    }
+
+    /// Whether a called function passes a test, also within the body of another.
+    pub fn calls(&self, test: &dyn Fn(&Function) -> bool) -> bool {
+        calls(&self.query, test)
+    }
+
+    #[must_use]
+    pub fn calls_routine(&self) -> bool {
+        self.calls(&|function| matches!(function.implementation, Implementation::Routine(_)))
+    }
+}
+
+pub(crate) fn columns_of(relation: usize, fields: &[Field]) -> Vec<(String, Expr)> {
+    fields
+        .iter()
+        .enumerate()
+        .map(|(position, field)| (field.name.clone(), Expr::column(relation, position, field)))
+        .collect()
+}
+
+/// References to the first `count` columns of a relation.
+pub(crate) fn references(relation: usize, count: usize) -> impl Iterator<Item = ColumnRef> {
+    (0..count).map(move |position| ColumnRef { up: 0, relation, position })
+}
+
+/// Visits each relation that a query's plan reads, with the number of levels between the two. A recursive term runs
+/// many times, and is visited twice.
+pub(crate) fn visit_sources(query: &Query, depth: usize, each: &mut dyn FnMut(&Source, usize)) {
+    let mut inner: Vec<&Query> = Vec::new();
+    for cte in query.ctes.iter().filter(|cte| cte.uses > 0) {
+        inner.push(&cte.query);
+        inner.extend(cte.step.iter().flat_map(|step| [step.query.as_ref(); 2]));
+    }
+    for relation in &query.relations {
+        each(&relation.source, depth);
+        inner.extend(relation.source.queries());
+    }
+    let mut values = query.expressions();
+    while let Some(value) = values.pop() {
+        values.extend(value.operands());
+        if let Node::Subquery(_, subquery) = &value.node {
+            inner.push(subquery);
+        }
+    }
+    inner.into_iter().for_each(|query| deeper(|| visit_sources(query, depth + 1, each)));
+}
+
+/// Whether a query reads nothing of the queries around it, so that it can be planned alone.
+pub(crate) fn is_uncorrelated(query: &Query) -> bool {
+    let mut reads_outer = query.any(&mut |part, depth| part.level().is_some_and(|up| up > depth));
+    visit_sources(query, 0, &mut |source, depth| {
+        reads_outer |= matches!(source, Source::Cte { up, .. } | Source::WorkTable { up, .. } if *up > depth);
+    });
+    !reads_outer
+}
+
+fn calls(query: &Query, test: &dyn Fn(&Function) -> bool) -> bool {
+    query.any(&mut |part, _| {
+        let Node::Call(call) = &part.node else { return false };
+        test(&call.function) || call.body.as_ref().is_some_and(|body| calls(body, test))
+    })
+}
+
+/// Whether a term reads only the target, and may be evaluated twice.
+fn restricts_target(term: &Expr) -> bool {
+    let mut is_foreign = |part: &Expr, _| match &part.node {
+        Node::Column(column) => column.relation != TARGET,
+        Node::Call(call) => matches!(call.function.implementation, Implementation::Routine(_)),
+        other => matches!(other, Node::Subquery(..)),
+    };
+    term.volatility() < Volatility::Volatile && !term.any(&mut is_foreign)
+}
+
+fn row_number() -> Window {
+    let function = Arc::clone(&registry::find("row_number")[0]);
+    let call = Call { function, arguments: Vec::new(), places: Vec::new(), body: None };
+    let function = Aggregate {
+        call,
+        result: Type::Int8,
+        is_distinct: false,
+        ignores_nulls: false,
+        filter: None,
+        order: Vec::new(),
+    };
+    Window { function, partition: Vec::new(), order: Vec::new(), frame: None }
+}

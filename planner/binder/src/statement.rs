@@ -1,0 +1,281 @@
+//! A bound statement that writes or locks rows. Running, describing and explaining it need no syntax tree.
+
+use std::sync::Arc;
+
+use meridian_planner_syntax::statements::insert::ConflictTarget;
+use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
+use meridian_proto::role::Privileges;
+
+use crate::output::{OutputQuery, visit_sources};
+use crate::tree::Source;
+
+/// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
+pub const NO_ACTION: i32 = -1;
+
+#[derive(Debug)]
+pub struct BoundStatement {
+    /// The CTEs and locking subqueries, each after those that it reads.
+    pub parts: Vec<StatementPart>,
+    pub main: BoundOperation,
+    /// While the statement is described: the parameters that are whole cells of VALUES, with their columns' types.
+    pub cell_parameters: Vec<(usize, SqlType)>,
+}
+
+#[derive(Debug)]
+pub struct StatementPart {
+    pub operation: BoundOperation,
+    /// Whether the part runs once, before its readers. Any other part is copied into their plans.
+    pub is_stored: bool,
+    /// Whether the main operation reads the part, also by way of others.
+    pub feeds_main: bool,
+}
+
+#[derive(Debug)]
+pub enum BoundOperation {
+    Query(OutputQuery),
+    Lock(Box<BoundLock>),
+    Insert(Arc<BoundInsert>),
+    Change(Box<BoundChange>),
+    Merge(Box<BoundMerge>),
+}
+
+#[derive(Debug)]
+pub struct BoundInsert {
+    pub table: Arc<Table>,
+    /// Positions in the table of the source's columns.
+    pub given: Vec<usize>,
+    pub source: BoundSource,
+    pub conflict: Option<BoundConflict>,
+    pub returning: Option<BoundReturning>,
+}
+
+#[derive(Debug)]
+pub enum BoundSource {
+    /// Constants and parameters go straight into their columns. The groups have all other cells.
+    Values(Arc<Values>, Vec<CellGroup>),
+    Query(OutputQuery),
+}
+
+/// Cells of VALUES, as the columns of a query with one row.
+#[derive(Debug)]
+pub struct CellGroup {
+    /// Row and column of each cell.
+    pub places: Vec<(usize, usize)>,
+    pub row: OutputQuery,
+}
+
+#[derive(Debug)]
+pub struct BoundConflict {
+    pub target: ConflictTarget,
+    /// `None` for DO NOTHING.
+    pub update: Option<ConflictUpdate>,
+}
+
+#[derive(Debug)]
+pub struct ConflictUpdate {
+    /// Positions in the table of the new values.
+    pub assigned: Vec<usize>,
+    /// The new values for an existing row and an offered one. Unless it is scalar, the query passes a last column on,
+    /// which numbers these pairs.
+    pub rows: OutputQuery,
+}
+
+/// An UPDATE or a DELETE.
+#[derive(Debug)]
+pub struct BoundChange {
+    pub table: Arc<Table>,
+    /// The old rows: all stored columns, then the carried columns, then the computed values.
+    pub rows: OutputQuery,
+    /// Positions in the table of the columns of SET; `None` for DELETE.
+    pub assigned: Option<Vec<usize>>,
+    /// Positions in the table of the computed values. The other assigned columns get their defaults.
+    pub computed: Vec<usize>,
+    /// Number of columns that RETURNING needs from other tables.
+    pub carried_count: usize,
+    pub is_joined: bool,
+    pub returning: Option<BoundReturning>,
+}
+
+#[derive(Debug)]
+pub struct BoundReturning {
+    /// A query over the written rows, each followed by its carried columns.
+    pub rows: OutputQuery,
+    /// Positions in the table, if only distinct columns are returned as they are. These need no plan.
+    pub positions: Option<Vec<usize>>,
+}
+
+#[derive(Debug)]
+pub struct BoundMerge {
+    pub table: Arc<Table>,
+    /// The input of all actions. Its last column has the number of each row's action, or [`NO_ACTION`].
+    pub join: OutputQuery,
+    pub matched: Vec<BoundChange>,
+    pub unmatched: Vec<BoundInsert>,
+    /// Whether equal rows of the target may get different actions.
+    pub is_volatile: bool,
+}
+
+/// A query with FOR UPDATE or FOR SHARE.
+#[derive(Debug)]
+pub struct BoundLock {
+    /// The query's own columns, then all columns of each of `locked`.
+    pub rows: OutputQuery,
+    /// Number of the query's own columns.
+    pub width: usize,
+    pub tables: Vec<Arc<Table>>,
+    /// The tables whose rows need locks. The transaction holds the others as a whole.
+    pub locked: Vec<Arc<Table>>,
+    /// OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
+    pub window: Option<OutputQuery>,
+    pub is_shared: bool,
+    pub wait: RowWait,
+}
+
+/// Reaction to rows that other transactions have locked: none, NOWAIT or SKIP LOCKED.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowWait {
+    Wait,
+    Fail,
+    Skip,
+}
+
+impl BoundStatement {
+    /// The operations in the order in which they run.
+    pub fn operations(&self) -> impl Iterator<Item = &BoundOperation> {
+        self.parts.iter().filter(|part| part.is_stored).map(|part| &part.operation).chain([&self.main])
+    }
+
+    /// The query whose plan the statement's text finds in the cache. Later operations may read stored rows.
+    #[must_use]
+    pub fn cacheable_query(&self) -> Option<&OutputQuery> {
+        match self.operations().next()? {
+            BoundOperation::Insert(insert) => insert.source.query(),
+            BoundOperation::Change(change) if !change.is_joined && change.rows.is_scalar() => Some(&change.rows),
+            _ => None,
+        }
+    }
+}
+
+impl BoundOperation {
+    /// The query of the result, and the number of its columns that belong to the result.
+    #[must_use]
+    pub fn result(&self) -> Option<(&OutputQuery, usize)> {
+        let rows = match self {
+            Self::Query(rows) => rows,
+            Self::Lock(lock) => return Some((&lock.rows, lock.width)),
+            Self::Insert(insert) => &insert.returning.as_ref()?.rows,
+            Self::Change(change) => &change.returning.as_ref()?.rows,
+            Self::Merge(_) => return None,
+        };
+        Some((rows, rows.uses.len()))
+    }
+
+    /// The privileges on written and locked tables. The binder has checked those for scans.
+    #[must_use]
+    pub fn privileges(&self) -> Vec<(&Table, Privileges)> {
+        match self {
+            Self::Query(_) => Vec::new(),
+            Self::Lock(lock) => lock.tables.iter().map(|table| (table.as_ref(), Privileges::UPDATE)).collect(),
+            Self::Insert(insert) => vec![(&insert.table, insert.privileges())],
+            Self::Change(change) => vec![(&change.table, change.privileges())],
+            Self::Merge(merge) => {
+                let of_inserts = merge.unmatched.iter().map(BoundInsert::privileges);
+                let all = merge.matched.iter().map(BoundChange::privileges).chain(of_inserts);
+                all.map(|privileges| (merge.table.as_ref(), privileges)).collect()
+            }
+        }
+    }
+
+    /// The table of which the operation replaces or deletes rows.
+    #[must_use]
+    pub fn changed_table(&self) -> Option<&Table> {
+        match self {
+            Self::Query(_) | Self::Lock(_) => None,
+            Self::Insert(insert) => insert.update().map(|_| insert.table.as_ref()),
+            Self::Change(change) => Some(&change.table),
+            Self::Merge(merge) => Some(&merge.table),
+        }
+    }
+
+    /// Visits the relations of all plans.
+    pub(crate) fn visit_sources(&self, each: &mut dyn FnMut(&Source)) {
+        let queries: Vec<&OutputQuery> = match self {
+            Self::Query(rows) => vec![rows],
+            Self::Lock(lock) => lock.window.iter().chain([&lock.rows]).collect(),
+            // DO UPDATE runs for each batch of rows, and counts as two readers.
+            Self::Insert(insert) => insert.queries().chain(insert.update().map(|update| &update.rows)).collect(),
+            Self::Change(change) => {
+                change.returning.iter().map(|returning| &returning.rows).chain([&change.rows]).collect()
+            }
+            Self::Merge(merge) => {
+                let inserted = merge.unmatched.iter().flat_map(BoundInsert::queries);
+                merge.matched.iter().map(|change| &change.rows).chain(inserted).chain([&merge.join]).collect()
+            }
+        };
+        queries.into_iter().for_each(|rows| visit_sources(&rows.query, 0, &mut |source, _| each(source)));
+    }
+}
+
+impl BoundInsert {
+    #[must_use]
+    pub fn update(&self) -> Option<&ConflictUpdate> {
+        self.conflict.as_ref()?.update.as_ref()
+    }
+
+    pub fn queries(&self) -> impl Iterator<Item = &OutputQuery> {
+        let source = self.source.cells().iter().map(|group| &group.row).chain(self.source.query());
+        source
+            .chain(self.update().map(|update| &update.rows))
+            .chain(self.returning.iter().map(|returning| &returning.rows))
+    }
+
+    fn privileges(&self) -> Privileges {
+        // The key of the conflict is read, and so are the returned columns.
+        let reads = self.returning.is_some()
+            || self.conflict.as_ref().is_some_and(|conflict| conflict.target != ConflictTarget::Any);
+        let when = |holds, privileges| if holds { privileges } else { Privileges::NONE };
+        Privileges::INSERT.with(when(self.update().is_some(), Privileges::UPDATE)).with(when(reads, Privileges::SELECT))
+    }
+}
+
+impl BoundSource {
+    #[must_use]
+    pub fn query(&self) -> Option<&OutputQuery> {
+        if let Self::Query(rows) = self { Some(rows) } else { None }
+    }
+
+    #[must_use]
+    pub fn cells(&self) -> &[CellGroup] {
+        if let Self::Values(_, groups) = self { groups } else { &[] }
+    }
+}
+
+impl BoundChange {
+    /// First word of the command tag.
+    #[must_use]
+    pub fn tag(&self) -> &'static str {
+        if self.assigned.is_some() { "UPDATE" } else { "DELETE" }
+    }
+
+    /// Whether the rows need numbers: a join may repeat a row, and without a key two rows may be equal.
+    #[must_use]
+    pub fn needs_numbers(&self) -> bool {
+        self.is_joined && self.table.primary_key().is_none()
+    }
+
+    /// [`Self::rows`] with each row's number after its stored columns. An action of MERGE has it from its input.
+    #[must_use]
+    pub fn numbered_rows(&self) -> OutputQuery {
+        let mut rows = self.rows.clone();
+        if rows.inputs.is_none() {
+            rows.number_target_rows(self.rows.query.condition.as_ref());
+        }
+        rows
+    }
+
+    fn privileges(&self) -> Privileges {
+        if self.assigned.is_some() { Privileges::UPDATE } else { Privileges::DELETE }
+    }
+}

@@ -1,0 +1,50 @@
+//! The columns of a table that a statement names as its destinations.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DUPLICATE_COLUMN, UNDEFINED_COLUMN};
+
+use crate::Result;
+
+pub fn position_of(table: &Table, name: &str) -> Result<usize> {
+    table.schema.position(name).ok_or_else(|| {
+        SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name))
+    })
+}
+
+/// Positions of the named columns. Without names, all positions in table order.
+pub fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>> {
+    if columns.is_empty() {
+        return Ok((0..visible_count(table)).collect());
+    }
+    let mut positions = Vec::with_capacity(columns.len());
+    for name in columns {
+        let position = position_of(table, name)?;
+        if positions.contains(&position) {
+            return Err(listed_twice(name));
+        }
+        positions.push(position);
+    }
+    Ok(positions)
+}
+
+/// Number of the columns before those that the transaction has dropped.
+pub(crate) fn visible_count(table: &Table) -> usize {
+    table.schema.columns.iter().filter(|column| !column.is_hidden()).count()
+}
+
+pub(crate) fn listed_twice(name: &str) -> SqlError {
+    SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))
+}
+
+/// The reason for which a column takes no values. `overrides`: identity columns do.
+pub fn why_generated(table: &Table, column: &Column, overrides: bool) -> Option<String> {
+    let what = match table.generated(column.id)? {
+        GeneratedKind::Stored(_) => "a generated column",
+        GeneratedKind::Identity { is_always: true } if !overrides => "an identity column defined as GENERATED ALWAYS",
+        GeneratedKind::Identity { .. } => return None,
+    };
+    Some(format!("Column \"{}\" is {what}.", column.name))
+}

@@ -1,0 +1,110 @@
+//! The queries of a statement that writes. They may read the rows of its earlier plans.
+
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use datafusion::common::DFSchema;
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_binder::output::{ColumnUse, OutputQuery};
+use meridian_planner_binder::tree::{ColumnRef, From, Node, Query, Relation, Source};
+use meridian_planner_binder::types::{Field, Type};
+
+use super::outputs::column_of;
+use super::value::Typed;
+use super::{Frame, Lowering, Result, Rows, Value, lost, one_row};
+
+impl Lowering<'_> {
+    pub(crate) fn output_plan(&mut self, rows: &OutputQuery) -> Result<(LogicalPlan, Vec<OutputColumn>)> {
+        let Rows { plan, columns } = match &rows.inputs {
+            None => self.query(&rows.query)?,
+            Some(inputs) => self.over_input(&rows.query, inputs)?,
+        };
+        let outputs = self.converted_outputs(columns, rows)?;
+        self.with_outputs(plan, outputs)
+    }
+
+    /// The values of a scalar query and then its condition, over an input with this schema.
+    pub(crate) fn output_expressions(&mut self, rows: &OutputQuery, schema: &DFSchema) -> Result<Vec<Expr>> {
+        let query = &rows.query;
+        let frame = input_frame(rows.inputs.as_deref().unwrap_or_default(), self.columns_of(schema));
+        let mut values =
+            self.in_frame(frame, |lowering| lowering.values(query.targets.iter().chain(&query.condition)))?;
+        let condition = values.split_off(query.targets.len());
+        let outputs = self.converted_outputs(values, rows)?.into_iter().map(|(value, _)| value);
+        Ok(outputs.chain(condition).map(|value| value.expr).collect())
+    }
+
+    pub(super) fn read_part(&mut self, index: usize, query: Option<&Query>, relation: &Relation) -> Result<Rows> {
+        match (self.stored.parts.get(&index).cloned(), query) {
+            (Some(rows), _) => self.scan_stored(rows),
+            (None, Some(query)) if !self.statement.is_described => self.derived(query, &relation.columns),
+            (None, _) => self.described_rows(&relation.columns),
+        }
+    }
+
+    fn over_input(&mut self, query: &Query, inputs: &[ColumnRef]) -> Result<Rows> {
+        let Rows { plan, columns } = match self.stored.input.clone() {
+            Some(rows) => self.scan_stored(rows)?,
+            None => self.described_rows(&input_fields(query, inputs))?,
+        };
+        let given = Relation { alias: String::new(), columns: Vec::new(), source: Source::Given, has_marker: false };
+        let query = Query { relations: vec![given], from: Some(From::Relation(0)), ..query.clone() };
+        Ok(self.query_in(Frame { given: Some(plan), ..input_frame(inputs, columns) }, &query, false)?.0)
+    }
+
+    fn scan_stored(&mut self, rows: Arc<dyn TableProvider>) -> Result<Rows> {
+        let plan = LogicalPlanBuilder::scan(self.qualifier("stored"), provider_as_source(rows), None)?.build()?;
+        Ok(Rows { columns: self.columns_of(plan.schema()), plan })
+    }
+
+    /// Stands in for stored rows in a plan that only tells its columns.
+    fn described_rows(&mut self, fields: &[Field]) -> Result<Rows> {
+        if !self.statement.is_described {
+            return Err(lost("a stored result"));
+        }
+        let nulls = fields.iter().map(|field| Value::null(&Typed::from(field).arrow())).collect::<Result<_>>()?;
+        self.extend(one_row(), "column", nulls)
+    }
+
+    fn converted_outputs(&mut self, values: Vec<Value>, rows: &OutputQuery) -> Result<Vec<(Value, OutputColumn)>> {
+        let convert = |((value, field), usage): ((Value, Field), &ColumnUse)| {
+            let (value, field) = match usage {
+                ColumnUse::External => return self.written_out(value, &field),
+                ColumnUse::Internal => (value, field),
+                ColumnUse::Assigned(column) => {
+                    (self.assigned(value, &field, column)?, Field { name: field.name, ..column.clone() })
+                }
+            };
+            let column = column_of(&field, &value.data_type);
+            Ok((value, column))
+        };
+        values.into_iter().zip(rows.query.columns()).zip(&rows.uses).map(convert).collect()
+    }
+}
+
+/// The marker after the last column of a relation is true, unless the input has it.
+fn input_frame(inputs: &[ColumnRef], values: Vec<Value>) -> Frame {
+    let mut frame = Frame::default();
+    for (input, value) in inputs.iter().zip(values) {
+        let columns = frame.relations.entry(input.relation).or_default();
+        columns.resize(columns.len().max(input.position + 2), Value::constant(true));
+        columns[input.position] = value;
+    }
+    frame
+}
+
+/// The types of the inputs, as far as the query reads them.
+fn input_fields(query: &Query, inputs: &[ColumnRef]) -> Vec<Field> {
+    let mut fields = vec![Field::new("", Type::Bool); inputs.len()];
+    query.any(&mut |part, depth| {
+        if let Node::Column(column) = part.node
+            && let Some(index) = inputs.iter().position(|input| column == ColumnRef { up: depth, ..*input })
+        {
+            fields[index] = part.field("");
+        }
+        false
+    });
+    fields
+}

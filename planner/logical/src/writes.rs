@@ -1,0 +1,70 @@
+//! Binds a statement that writes or locks rows, and plans its queries one by one.
+
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup};
+use meridian_planner_binder::tree::Query;
+use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_proto::catalog::Table;
+use sqlparser::ast;
+
+use crate::lower::Lowering;
+use crate::plan::{Planned, Planning, with_order_of_keys};
+use crate::spool::StoredRows;
+
+impl Planning<'_> {
+    pub fn bind_statement(&self, statement: &ast::Statement) -> Result<BoundStatement, SqlError> {
+        interruptible(|| self.run_binder(|binder, targets| binder.bind_statement(targets, statement)))
+    }
+
+    pub fn bind_insert(&self, insert: &Insert) -> Result<BoundStatement, SqlError> {
+        interruptible(|| self.run_binder(|binder, targets| binder.bind_insert(targets, insert)))
+    }
+
+    pub fn bind_cells(&self, insert: &BoundInsert, values: &Values) -> Result<Vec<CellGroup>, SqlError> {
+        interruptible(|| self.run_binder(|binder, targets| binder.bind_cells(targets, insert, values)))
+    }
+
+    pub fn bind_table_rows(&self, table: &Table, query: &ast::Query) -> Result<OutputQuery, SqlError> {
+        interruptible(|| self.run_binder(|binder, targets| binder.bind_table_rows(targets, table, query)))
+    }
+
+    pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<Planned, SqlError> {
+        interruptible(|| {
+            let sorted =
+                with_order_of_keys(&rows.query).map(|query| OutputQuery { query: query.into(), ..rows.clone() });
+            let mut lowering = self.lowering_over(stored);
+            let (plan, columns) = lowering.output_plan(sorted.as_ref().unwrap_or(rows))?;
+            self.analyzed(plan, columns, &lowering)
+        })
+    }
+
+    /// The values of a scalar query and then its condition, for [`Self::compile`] or [`Self::folded`].
+    pub fn output_expressions(&self, rows: &OutputQuery, input: &DFSchema) -> Result<Vec<Expr>, SqlError> {
+        let mut lowering = Lowering::new(self.statement());
+        let values = interruptible(|| lowering.output_expressions(rows, input))?;
+        if lowering.has_subqueries {
+            return Err(SqlError::unsupported("a function that runs a query is not supported in this place"));
+        }
+        Ok(values)
+    }
+
+    /// The optimized plan of a CTE whose rows become [`crate::spool::SpooledRows`].
+    pub fn for_spool(&self, query: &Query, stored: &StoredRows) -> Result<LogicalPlan, SqlError> {
+        self.optimize(interruptible(|| {
+            let mut lowering = self.lowering_over(stored);
+            let plan = lowering.intermediate(query)?;
+            self.analyzed(plan, Vec::new(), &lowering)
+        })?)
+    }
+
+    fn lowering_over(&self, stored: &StoredRows) -> Lowering<'_> {
+        let mut lowering = Lowering::new(self.statement());
+        lowering.stored = stored.clone();
+        lowering
+    }
+}

@@ -1,0 +1,141 @@
+//! The state that the plans of one writing statement share, and the planning of its bound queries.
+
+use std::sync::{Arc, OnceLock};
+
+use datafusion::catalog::TableProvider;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::output::{ColumnUse, OutputQuery};
+use meridian_planner_binder::types::Type;
+use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_syntax::fingerprint::Fingerprint;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use crate::plan_cache::Asked;
+use crate::query::PlannedQuery;
+use crate::session::Session;
+use crate::stream::check;
+
+pub(crate) struct WriteContext<'a> {
+    pub catalog: &'a StatementCatalog,
+    pub parameters: &'a [ScalarValue],
+    pub cancel: &'a CancellationToken,
+    pub stored: StoredRows,
+    /// The statement's text, and the query whose plan it finds in the cache.
+    pub cacheable: Option<(&'a Fingerprint, &'a OutputQuery)>,
+    environment: OnceLock<Arc<Environment>>,
+}
+
+pub(super) enum CacheLookup<'a> {
+    Found(PlannedQuery),
+    Missing,
+    /// The cache has failed. That counts against this shape only if the statement itself can be planned.
+    Failed(&'a Fingerprint),
+}
+
+impl<'a> WriteContext<'a> {
+    pub(crate) fn new(
+        catalog: &'a StatementCatalog,
+        parameters: &'a [ScalarValue],
+        cancel: &'a CancellationToken,
+    ) -> Self {
+        Self {
+            catalog,
+            parameters,
+            cancel,
+            stored: StoredRows::default(),
+            cacheable: None,
+            environment: OnceLock::new(),
+        }
+    }
+
+    /// The context of the queries that read these rows in place of FROM.
+    pub(super) fn with_input(&self, input: Arc<dyn TableProvider>) -> Self {
+        Self { stored: self.stored.with_input(input), environment: self.environment.clone(), ..*self }
+    }
+}
+
+impl Session {
+    pub(crate) fn planning_in<'a>(&'a self, context: &WriteContext<'a>) -> Planning<'a> {
+        Planning::new(&self.gateway.base, self.environment_in(context), context.catalog)
+    }
+
+    /// All plans get the same clocks. A trigger may have opened a transaction or changed settings, though.
+    fn environment_in(&self, context: &WriteContext<'_>) -> Arc<Environment> {
+        let first = context.environment.get_or_init(|| self.environment());
+        if !self.code.has_run_code() {
+            return Arc::clone(first);
+        }
+        let now = Arc::unwrap_or_clone(self.environment());
+        Arc::new(Environment { statement_us: first.statement_us.max(now.transaction_us), ..now })
+    }
+
+    pub(crate) async fn plan_output(
+        &self,
+        rows: &OutputQuery,
+        context: &WriteContext<'_>,
+    ) -> Result<PlannedQuery, SqlError> {
+        let (plan, columns) = {
+            let planning = self.planning_in(context);
+            let planned = planning.output(rows, &context.stored)?;
+            let columns = traced_columns(&planned.plan, planned.columns.clone());
+            (planning.optimize(planned)?, columns)
+        };
+        Ok(PlannedQuery { columns, plan: self.physical(&plan, context.cancel).await?, was_kept: false })
+    }
+
+    /// Like [`Self::plan_output`], with a cached plan if there is one.
+    pub(super) async fn plan_source(
+        &self,
+        rows: &OutputQuery,
+        context: &WriteContext<'_>,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let lookup = Box::pin(self.cached_plan(rows, context)).await?;
+        if let CacheLookup::Found(planned) = lookup {
+            return Ok(planned.plan);
+        }
+        let planned = self.plan_output(rows, context).await?;
+        if let CacheLookup::Failed(fingerprint) = lookup {
+            self.gateway.plans.note_failure(fingerprint);
+        }
+        Ok(planned.plan)
+    }
+
+    pub(super) async fn cached_plan<'a>(
+        &self,
+        rows: &OutputQuery,
+        context: &WriteContext<'a>,
+    ) -> Result<CacheLookup<'a>, SqlError> {
+        let WriteContext { catalog, parameters, cancel, .. } = *context;
+        // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
+        let may_be_cached = self.keeps_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
+        let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
+        let Some((fingerprint, _)) = cacheable else { return Ok(CacheLookup::Missing) };
+        let asked = Asked {
+            fingerprint,
+            parameters,
+            environment: &self.environment_in(context),
+            catalog,
+            base: &self.gateway.base,
+            change: Some(rows),
+            takes_short_way: self.takes_short_way(catalog),
+        };
+        match self.plan_kept(&asked, cancel).await {
+            Ok(planned) => Ok(planned.map_or(CacheLookup::Missing, CacheLookup::Found)),
+            Err(error) => {
+                debug!(%error, "the cached plan of a write was not used");
+                check(cancel).map(|()| CacheLookup::Failed(fingerprint))
+            }
+        }
+    }
+}
+
+fn has_user_type(usage: &ColumnUse) -> bool {
+    matches!(usage, ColumnUse::Assigned(column) if matches!(column.of.innermost(), Type::Enum(_) | Type::Record(_)))
+}

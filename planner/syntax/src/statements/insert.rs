@@ -1,0 +1,163 @@
+//! The clauses of INSERT.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::ast;
+
+use super::assignments::AssignedColumn;
+use super::insert_values::Values;
+use super::update_delete::{WriteTarget, any_expression, foreign_form, has_query, parameter_number};
+use crate::fingerprint::Fingerprint;
+use crate::name::{Name, identifier, object_name};
+use crate::spellings::CONDITION_QUOTE;
+use crate::write_spellings::{NO_COLUMNS, OVERRIDING_SYSTEM, OVERRIDING_USER};
+
+#[derive(Clone, Debug)]
+pub struct Insert {
+    pub with: Option<ast::With>,
+    pub target: WriteTarget,
+    pub columns: InsertColumns,
+    pub source: InsertSource,
+    pub conflict: Option<OnConflict>,
+    pub returning: Option<Vec<ast::SelectItem>>,
+    /// The key of the source's cached plan; `None` for VALUES.
+    pub fingerprint: Option<Arc<Fingerprint>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct InsertColumns {
+    /// Columns in the order of the values; empty for all columns in table order.
+    pub listed: Vec<AssignedColumn>,
+    /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
+    pub overrides: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum InsertSource {
+    /// VALUES with their own WITH clause, or DEFAULT VALUES as one row without cells.
+    Values(Arc<Values>, Option<ast::With>),
+    Query(Arc<ast::Query>),
+}
+
+/// The action for rows whose key exists already.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OnConflict {
+    pub target: ConflictTarget,
+    /// `None` for DO NOTHING.
+    pub update: Option<ast::DoUpdate>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConflictTarget {
+    /// A conflict with any key of the table.
+    Any,
+    /// SQL texts of a key's columns and expressions, and of the WHERE that admits partial keys.
+    Parts(Vec<String>, Option<String>),
+    Constraint(String),
+}
+
+impl Insert {
+    pub fn try_new(insert: ast::Insert, with: Option<ast::With>) -> Result<Self, SqlError> {
+        let target = target_of(&insert)?;
+        let source = match insert.source {
+            None => InsertSource::Values(Values::try_new(vec![Vec::new()])?.into(), None),
+            Some(query) => source_of(*query)?,
+        };
+        let conflict = match insert.on {
+            None => None,
+            Some(ast::OnInsert::OnConflict(conflict)) => Some(on_conflict(conflict)?),
+            Some(_) => return Err(foreign_form()),
+        };
+        let columns = InsertColumns::try_new(&insert.columns)?;
+        Ok(Self { with, target, columns, source, conflict, returning: insert.returning, fingerprint: None })
+    }
+
+    /// `INSERT INTO table query`.
+    pub fn of_query(table: Name, query: Arc<ast::Query>) -> Self {
+        Self {
+            with: None,
+            target: WriteTarget { name: table, alias: None, is_only: false },
+            columns: InsertColumns::default(),
+            source: InsertSource::Query(query),
+            conflict: None,
+            returning: None,
+            fingerprint: None,
+        }
+    }
+
+    /// The rows, if each cell is a whole column and has no subquery. Only such rows can take the fast paths.
+    pub fn simple_values(&self) -> Option<&Values> {
+        let InsertSource::Values(values, None) = &self.source else { return None };
+        (self.with.is_none() && !values.has_query && self.columns.are_whole()).then_some(values)
+    }
+}
+
+impl InsertColumns {
+    pub fn try_new(names: &[ast::ObjectName]) -> Result<Self, SqlError> {
+        let mut columns = Self::default();
+        for name in names {
+            let column = AssignedColumn::try_new(name)?;
+            match column.name.as_str() {
+                NO_COLUMNS => {}
+                OVERRIDING_SYSTEM => columns.overrides = true,
+                OVERRIDING_USER => return Err(SqlError::unsupported("OVERRIDING USER VALUE is not supported")),
+                _ => columns.listed.push(column),
+            }
+        }
+        Ok(columns)
+    }
+
+    /// Whether no field of a column is listed.
+    pub fn are_whole(&self) -> bool {
+        self.listed.iter().all(|column| column.path.is_empty())
+    }
+}
+
+impl OnConflict {
+    /// Whether the clause has neither a parameter nor a subquery, so that it is the same for all executions.
+    pub fn is_constant(&self) -> bool {
+        !has_query(&self.update) && !any_expression(&self.update, |part| parameter_number(part).is_some())
+    }
+}
+
+pub(super) fn target_of(insert: &ast::Insert) -> Result<WriteTarget, SqlError> {
+    let ast::TableObject::TableName(name) = &insert.table else { return Err(foreign_form()) };
+    let alias = insert.table_alias.as_ref().map(|alias| identifier(&alias.alias));
+    Ok(WriteTarget { name: object_name(name)?, alias, is_only: false })
+}
+
+/// Plain VALUES stay rows, because they may contain DEFAULT, and because their literals get the types of the columns.
+fn source_of(query: ast::Query) -> Result<InsertSource, SqlError> {
+    let is_plain =
+        query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none() && query.locks.is_empty();
+    match *query.body {
+        ast::SetExpr::Query(inner) if is_plain && query.with.is_none() => source_of(*inner),
+        ast::SetExpr::Values(values) if is_plain => {
+            let rows = Values::try_new(values.rows.into_iter().map(|row| row.content).collect())?;
+            Ok(InsertSource::Values(rows.into(), query.with))
+        }
+        _ => Ok(InsertSource::Query(query.into())),
+    }
+}
+
+fn on_conflict(conflict: ast::OnConflict) -> Result<OnConflict, SqlError> {
+    let target = match conflict.conflict_target {
+        None => ConflictTarget::Any,
+        Some(ast::ConflictTarget::Columns(mut parts)) => {
+            let condition = parts.pop_if(|last| last.quote_style == Some(CONDITION_QUOTE));
+            ConflictTarget::Parts(parts.into_iter().map(|part| part.value).collect(), condition.map(|part| part.value))
+        }
+        Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(object_name(&name)?.name),
+    };
+    let update = match conflict.action {
+        ast::OnConflictAction::DoNothing => None,
+        ast::OnConflictAction::DoUpdate(_) if target == ConflictTarget::Any => {
+            let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
+            return Err(SqlError::new(SYNTAX_ERROR, message).with_hint("For example, ON CONFLICT (column_name)."));
+        }
+        ast::OnConflictAction::DoUpdate(update) => Some(update),
+    };
+    Ok(OnConflict { target, update })
+}
