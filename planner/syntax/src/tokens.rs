@@ -305,7 +305,11 @@ impl<'a> Cursor<'a> {
 
     /// The text of the remaining tokens, if there are several.
     pub(crate) fn rest_text(&self) -> &'a str {
-        let [first, .., last] = self.rest() else { return "" };
+        self.text_of(self.rest())
+    }
+
+    pub(crate) fn text_of(&self, tokens: &[TokenWithSpan]) -> &'a str {
+        let [first, .., last] = tokens else { return "" };
         let start = self.start.advanced(self.text, first.span.start);
         self.text.get(start.offset..start.advanced(self.text, last.span.end).offset).unwrap_or("").trim()
     }

@@ -124,7 +124,9 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
     match tree {
         ast::Statement::Insert(insert) if commands.len() == 1 => single_insert(insert, None, cursor),
         tree => {
-            let fingerprint = Fingerprint::of_write(cursor.rest_text());
+            let is_single =
+                commands.len() == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
+            let fingerprint = fingerprint_of(cursor, has_returning && is_single);
             let command = *commands.first().ok_or_else(|| cursor.error())?;
             Ok(variant(Arc::new(WriteStatement { tree, fingerprint, command, tables, has_returning })))
         }
@@ -134,9 +136,18 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
 fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) -> Result<Statement, SqlError> {
     let mut insert = Insert::try_new(insert, with)?;
     if matches!(insert.source, InsertSource::Query(_)) {
-        insert.fingerprint = Fingerprint::of_write(cursor.rest_text()).map(Arc::new);
+        insert.fingerprint = fingerprint_of(cursor, insert.returning.is_some()).map(Arc::new);
     }
     Ok(Statement::Insert(insert.into()))
+}
+
+/// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.
+fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerprint> {
+    let tokens = cursor.rest();
+    let mut words = (0..tokens.len()).filter(|at| ends_with_returning && cursor.is_word_at(*at, "returning"));
+    // Of several such words, any may be the label of a column.
+    let end = words.next().filter(|_| words.next().is_none()).unwrap_or(tokens.len());
+    Fingerprint::of_write(cursor.text_of(&tokens[..end]))
 }
 
 /// Finds the writes and the queries with row locks.
