@@ -168,7 +168,7 @@ macro_rules! delegate {
 
             fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
                 Ok(match Way::of_args(&args) {
-                    Way::Intervals => Box::new(IntervalSum::try_new($is_average, args.is_distinct)?),
+                    Way::Intervals => IntervalSum::accumulator($is_average, args.is_distinct),
                     Way::Distinct => Box::new(DistinctSum::new($is_average)),
                     Way::Unlimited => Box::new(NumericSum::new($is_average)),
                     Way::Wide { narrow, wide } => Box::new(WideSum::new(narrow, wide)),
