@@ -8,6 +8,7 @@ use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -130,7 +131,7 @@ impl Aggregate {
             .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
         let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
         let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
-        map_relations(&query.to_string(), &mut |name| (*name == source).then(|| format!("({rows})")))
+        map_relations(&sql_text(&query), &mut |name| (*name == source).then(|| format!("({rows})")))
     }
 
     /// The source and the plain tables that are joined with it.

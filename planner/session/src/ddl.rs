@@ -7,6 +7,7 @@ mod dependents;
 pub(crate) mod definitions;
 mod domains;
 pub(crate) mod composites;
+mod named_relations;
 mod objects;
 mod materialized;
 mod continuous;

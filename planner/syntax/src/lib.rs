@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod walk;
+pub mod printing;
 pub mod current_database;
 mod keywords;
 pub mod tokens;
@@ -22,6 +23,7 @@ pub mod type_names;
 pub mod statement;
 pub mod statements;
 pub mod literals;
+pub mod own_columns;
 pub mod relation_names;
 pub mod calls;
 pub mod routines;

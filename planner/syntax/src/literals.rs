@@ -1,11 +1,16 @@
 //! Replaces the literals of a stored text. PostgreSQL reads a constant once, at CREATE. A stored text would be
 //! read again with the time zone, the date style, the clock and the search path of each session.
 
+use std::ops::ControlFlow;
+
 use meridian_planner_base::error::{Place, SqlError};
+use sqlparser::ast;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use crate::name::Name;
 use crate::tokens::tokenize;
+use crate::trees::parse_expression;
+use crate::walk::visit_expressions;
 
 /// The text with other contents in the quoted literals at these places.
 pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<String, SqlError> {
@@ -27,6 +32,18 @@ pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<Stri
     Ok(fixed)
 }
 
+/// Whether the literal at a place of an expression is cast to `text`. `nextval('s'::text)` finds `s` anew at each call.
+pub fn is_cast_to_text(text: &str, place: Place) -> bool {
+    let start = Location { line: place.line.into(), column: place.column.into() };
+    let find = |part: &ast::Expr| match part {
+        ast::Expr::Cast { expr, data_type: ast::DataType::Text, .. } if matches!(expr.as_ref(), ast::Expr::Value(literal) if literal.span.start == start) => {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    };
+    parse_expression(text).is_ok_and(|expr| visit_expressions(&expr, find).is_break())
+}
+
 /// The text of an expression after `replace` has seen each literal that names a relation. No catalog is asked, since
 /// the relation may be gone.
 pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<String>) -> Result<String, SqlError> {
@@ -34,12 +51,7 @@ pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<Strin
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let mut mapped = text.to_owned();
     for (at, token) in tokens.iter().enumerate().rev() {
-        let content = match &token.token {
-            Token::SingleQuotedString(content) | Token::EscapedStringLiteral(content) => content,
-            Token::DollarQuotedString(content) => &content.value,
-            _ => continue,
-        };
-        if is_regclass(&tokens[..at], &tokens[at + 1..])
+        if let Some(content) = relation_literal(&tokens, at)
             && let Some(path) = Name::parse(content).ok().as_ref().and_then(replace)
         {
             let span = offset_of(text, token.span.start)..offset_of(text, token.span.end);
@@ -47,6 +59,21 @@ pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<Strin
         }
     }
     Ok(mapped)
+}
+
+/// The contents of the literals that name a relation.
+pub fn relation_literals(text: &str) -> Vec<String> {
+    let tokens = tokenize(text).unwrap_or_default();
+    (0..tokens.len()).filter_map(|at| relation_literal(&tokens, at)).map(str::to_owned).collect()
+}
+
+fn relation_literal(tokens: &[TokenWithSpan], at: usize) -> Option<&str> {
+    let content = match &tokens[at].token {
+        Token::SingleQuotedString(content) | Token::EscapedStringLiteral(content) => content,
+        Token::DollarQuotedString(content) => &content.value,
+        _ => return None,
+    };
+    is_regclass(&tokens[..at], &tokens[at + 1..]).then_some(content.as_str())
 }
 
 /// Whether the literal between these tokens is cast to `regclass`, or is the first argument of a sequence function.

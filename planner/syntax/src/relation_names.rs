@@ -8,6 +8,7 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, Ident, ObjectName, TableFactor, VisitorMut};
 
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::query_spellings::Exclusion;
 use crate::spellings::is_only;
 use crate::statements::update_delete::select;
@@ -19,7 +20,7 @@ use crate::walk::WalkMut;
 pub fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<String>) -> Result<String, SqlError> {
     let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
     let failed = query.walk_mut(&mut Mapping { replace, ctes: Vec::new() }).break_value();
-    failed.map_or_else(|| Ok(query.to_string()), Err)
+    failed.map_or_else(|| Ok(sql_text(&query)), Err)
 }
 
 struct Mapping<'a> {
@@ -61,7 +62,7 @@ impl Mapping<'_> {
             return Ok(());
         }
         let Some(replacement) = (self.replace)(&name) else { return Ok(()) };
-        let alias = alias.as_ref().map_or_else(|| quote_identifier(&name.name), ToString::to_string);
+        let alias = alias.as_ref().map_or_else(|| quote_identifier(&name.name), sql_text);
         let text = format!("SELECT 1 FROM {replacement} {alias}");
         select(&text, None, |select| *factor = select.from.remove(0).relation).map(drop)
     }
@@ -80,7 +81,7 @@ impl VisitorMut for Spelling {
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
         if let TableFactor::Table { name, with_hints, .. } = factor {
             // A name without quotes is printed as it is.
-            *name = ObjectName::from(vec![Ident::new(format!("ONLY {name}"))]);
+            *name = ObjectName::from(vec![Ident::new(format!("ONLY {}", sql_text(&*name)))]);
             with_hints.clear();
         }
         ControlFlow::Continue(())

@@ -13,6 +13,7 @@ use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
 use crate::foreign_clauses::check_clauses;
+use crate::printing::sql_text;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
@@ -55,7 +56,7 @@ pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
 
 /// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
 pub(crate) fn bare_text(expr: &ast::Expr) -> String {
-    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
+    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { sql_text(expr) }
 }
 
 /// Whether a call has DISTINCT, ORDER BY, FILTER, OVER or another clause of aggregates and window functions.

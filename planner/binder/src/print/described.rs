@@ -27,9 +27,7 @@ impl Describer<'_> {
     /// `None` if a part of the expression has no such form here.
     #[must_use]
     pub fn describe(&self) -> Option<String> {
-        // The name in `nextval('s')` is a text in the tree, and a written `::text` would ask for a late lookup.
-        let value = self.query.targets.first().filter(|_| relation_constants(self.query).is_empty())?;
-        self.expr(written(value))
+        self.expr(written(self.query.targets.first()?))
     }
 
     fn expr(&self, value: &Expr) -> Option<String> {
@@ -41,6 +39,10 @@ impl Describer<'_> {
         Some(match &value.node {
             Node::Column(column) => quote_identifier(&self.query.relations.first()?.columns.get(column.position)?.name),
             Node::Literal(None) => format!("NULL::{}", type_name(value)?),
+            // The name in `nextval('s')` is a text in the tree, and a written `::text` would ask for a late lookup.
+            Node::Constant(ScalarValue::Utf8(Some(name))) if self.names_relation(value) => {
+                format!("{}::regclass", quoted(name))
+            }
             Node::Constant(scalar) => constant(scalar, value)?,
             Node::Cast(inner, _) => self.cast(inner, value)?,
             Node::Call(call) => self.call(call, value)?,
@@ -67,6 +69,10 @@ impl Describer<'_> {
             }
             _ => return None,
         })
+    }
+
+    fn names_relation(&self, constant: &Expr) -> bool {
+        relation_constants(self.query).iter().any(|(place, _)| Some(*place) == constant.place)
     }
 
     fn list(&self, values: &[Expr]) -> Option<String> {

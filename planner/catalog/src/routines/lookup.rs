@@ -153,8 +153,9 @@ impl StatementCatalog {
         if name.name == DISTRIBUTED_EXEC && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) {
             return Ok(vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]);
         }
+        // Scripts name the schema into which they have installed TimescaleDB, which may be any.
         if dimension_calls::NAMES.contains(&name.name.as_str())
-            && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC)
+            && (name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) || self.routines(name).is_empty())
         {
             let texts = dimension_calls::definitions(&name.name).into_iter();
             return texts.map(|text| Ok(Arc::new(self.resolve_types(0, Routine::parse(&text)?)?))).collect();

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_syntax::literals::relation_literals;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::walk::visit_relations;
@@ -41,6 +42,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
             [
                 of_views(&objects),
                 of_defaults(&objects),
+                of_checks(&objects),
                 of_routines(&objects),
                 of_constraints(catalog),
                 of_triggers(catalog),
@@ -94,7 +96,8 @@ fn of_views(objects: &StatementObjects) -> Vec<Named> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
-        let used = read_by(objects, view);
+        let mut used = read_by(objects, view);
+        used.extend(named_by(objects, &view.query));
         let oid = relation_of(&object);
         rows.push(dependency(PG_REWRITE, oid, oid, "i"));
         rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, oid, relation, "n")));
@@ -113,15 +116,33 @@ pub(super) fn read_by(objects: &StatementObjects, view: &View) -> BTreeSet<u32> 
     used
 }
 
+/// The relations that a definition names in literals.
+fn named_by(objects: &StatementObjects, text: &str) -> BTreeSet<u32> {
+    let find = |name: &String| objects.find(CatalogType::Regclass, name).ok().or_else(|| relation_oid(objects, name));
+    relation_literals(text).iter().filter_map(find).collect()
+}
+
 fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
-    let sequence_in = |default: &str| relation_oid(objects, default.split_once("nextval('")?.1.split_once('\'')?.0);
     let mut rows = Vec::new();
     for table in of_statement(&objects.catalog) {
         for column in &table.columns {
-            if let Some(sequence) = column.default.as_deref().and_then(sequence_in) {
-                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), table.oid, "a"));
-                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), sequence, "n"));
+            let named = column.default.as_ref().map(|text| named_by(objects, text)).unwrap_or_default();
+            if !named.is_empty() {
+                let oid = default_oid(&table, column);
+                rows.push(dependency(PG_ATTRDEF, oid, table.oid, "a"));
+                rows.extend(named.into_iter().map(|relation| dependency(PG_ATTRDEF, oid, relation, "n")));
             }
+        }
+    }
+    rows
+}
+
+fn of_checks(objects: &StatementObjects) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for constraint in objects.catalog.tables().iter().flat_map(|table| &table.constraints) {
+        if let ConstraintKind::Check(text) = &constraint.kind {
+            let named = named_by(objects, text).into_iter();
+            rows.extend(named.map(|relation| dependency(PG_CONSTRAINT, constraint.oid, relation, "n")));
         }
     }
     rows

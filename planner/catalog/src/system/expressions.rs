@@ -7,11 +7,12 @@ use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameters, Purpose};
 use meridian_planner_binder::catalog::{Catalog, Found};
-use meridian_planner_binder::print::{Describer, time_constants};
+use meridian_planner_binder::print::{Describer, relation_constants, time_constants};
 use meridian_planner_binder::registry::{Function, Kind};
 use meridian_planner_binder::tree::{Expr, Node, Query};
 use meridian_planner_binder::types::{DomainType, Enums, Field, Type};
 use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::literals::is_cast_to_text;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -71,6 +72,9 @@ impl<'a> Spelling<'a> {
         // An older release has kept times as they were written, and each session reads them in its own way.
         let is_fixed = |query: &Query| time_constants(query).iter().all(|(_, time)| text.contains(time));
         let query = self.bind(text, to).filter(is_fixed)?;
+        if relation_constants(&query).iter().any(|(place, _)| is_cast_to_text(text, *place)) {
+            return None;
+        }
         let is_read_back = |shown: &String| {
             shown == text || self.bind(shown, to).and_then(|again| describe(&again, false)).as_ref() == Some(shown)
         };

@@ -7,7 +7,10 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::literals::map_relation_literals;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
@@ -195,12 +198,8 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         if shows_options {
             row.options = table_options::shown(&table);
         }
-        if catalog.searches(crate::statement_catalog::PUBLIC) {
-            let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
-            defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
-        }
         for default in row.columns.iter_mut().filter_map(|column| column.default.as_mut()) {
-            *default = catalog.with_short_type_names(default);
+            *default = catalog.with_short_type_names(&with_short_relation_names(default, catalog));
         }
         row.rows = estimate_of(catalog, &table);
         row.has_triggers =
@@ -333,12 +332,22 @@ impl RelationRow {
     }
 }
 
+/// An expression without the schemas of the relations that the search path finds.
+fn with_short_relation_names(text: &str, catalog: &StatementCatalog) -> String {
+    let shorten = |name: &Name| {
+        let schema = name.schema.as_deref().filter(|schema| catalog.searches(schema))?;
+        let bare = Name { schema: None, name: name.name.clone() };
+        (catalog.namespace_of(&bare) == Some(schema)).then(|| quote_identifier(&name.name))
+    };
+    map_relation_literals(text, &shorten).unwrap_or_else(|_| text.to_owned())
+}
+
 /// The DEFAULT of a serial column in PostgreSQL's form, by which clients know it.
 fn shown_default(text: &str) -> String {
     match text.strip_prefix("nextval('").and_then(|rest| rest.strip_suffix("')").or(rest.strip_suffix("'::REGCLASS)")))
     {
-        Some(name) => format!("nextval('{name}'::regclass)"),
-        None => text.to_owned(),
+        Some(name) if !name.replace("''", "").contains('\'') => format!("nextval('{name}'::regclass)"),
+        _ => text.to_owned(),
     }
 }
 

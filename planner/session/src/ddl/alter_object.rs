@@ -19,10 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
-use super::create_table::{next_value_of, relation_name};
-use super::dependents::takes_values_of;
+use super::create_table::relation_name;
+use super::done;
 use super::objects::{no_object, owned_object, owning_column, storable_options};
-use super::{column_mut, done};
 use crate::session::Session;
 
 impl Session {
@@ -141,18 +140,11 @@ impl Session {
             return self.keep_altered(moved);
         }
         self.redirect_views(catalog, from, &text)?;
-        self.keep_altered(moved.clone())?;
+        self.keep_altered(moved)?;
         if matches!(object.kind, ObjectKind::View(_)) {
             self.follow_type(from, &text, &self.current_catalog()).await?;
         }
-        for table in catalog.tables() {
-            for column in table.schema.columns.iter().filter(|column| takes_values_of(column, object, catalog)) {
-                let (mut table, _) = self.definition(table.id).await?;
-                column_mut(&mut table, &column.name)?.default = Some(next_value_of(&moved));
-                self.keep_table(table)?;
-            }
-        }
-        Ok(())
+        self.follow_relation(from, &text, catalog).await
     }
 
     /// Replaces a sequence by a new one. So a rollback undoes the restart, and no gateway goes on with reserved values.

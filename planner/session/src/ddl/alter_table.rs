@@ -5,6 +5,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
@@ -161,13 +162,20 @@ impl Session {
         self.remove_views(self.broken(readers), &what, cascade, &cancel).await
     }
 
-    async fn move_table(&mut self, table: &Table, moved: Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    async fn move_table(
+        &mut self,
+        table: &Table,
+        mut moved: Table,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
         if workspace_of(&table.namespace) != workspace_of(&moved.namespace) {
             return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"));
         }
         catalog.check_free(&moved.namespace, &moved.name)?;
         self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
+        unqualify_columns(&mut moved);
         self.keep_table(moved.clone())?;
+        self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
         self.follow_type((&table.namespace, &table.name), &path(&moved), &self.current_catalog()).await?;
         for object in catalog.objects() {
             if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {

@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, OnCommit};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
@@ -199,6 +200,8 @@ fn copy_like(
 ) -> Result<(), SqlError> {
     let model = without_hidden(catalog.resolve(&like.table).map_or_else(|| catalog.target(&like.table), Ok)?);
     catalog.check_table(&model, Privileges::SELECT)?;
+    let mut model = Arc::unwrap_or_clone(model);
+    unqualify_columns(&mut model);
     for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
         let kind = model.generated(original.id);
         let default = original.default.clone().filter(|_| like.includes("defaults") && kind.is_none());
@@ -295,7 +298,7 @@ pub(crate) fn sequence_for(
     object
 }
 
-pub(crate) fn next_value_of(sequence: &Object) -> String {
+fn next_value_of(sequence: &Object) -> String {
     let path = format!("{}.{}", quote_identifier(&sequence.namespace), quote_identifier(&sequence.name));
     format!("nextval('{}')", path.replace('\'', "''"))
 }

@@ -14,6 +14,7 @@ use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statements::domains::types_in;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -169,7 +170,9 @@ impl Session {
         self.check_expressions(table, catalog)?;
         let (planning, rows, before) = (self.planning(catalog), table.clone(), catalog.table(table.id));
         let fix = |text: &mut String, to: Assignment<'_>| {
-            planning.value_with_fixed_times(text, &rows, to).map(|fixed| *text = fixed)
+            planning
+                .value_with_fixed_times(&self.with_relation_paths(text, &rows, catalog)?, &rows, to)
+                .map(|fixed| *text = fixed)
         };
         for (column, typed) in table.schema.columns.iter_mut().zip(&rows.schema.columns) {
             let old = before.as_ref().and_then(|before| before.schema.column(column.id)?.default.as_ref());
@@ -196,6 +199,7 @@ impl Session {
                 fix(text, Assignment::to(Clause::Generation, &[column]))?;
             }
         }
+        unqualify_columns(table);
         Ok(())
     }
 }

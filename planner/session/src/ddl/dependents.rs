@@ -12,7 +12,6 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
-use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
@@ -20,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::constraints::referring;
 use super::objects::kind_of;
 use crate::session::Session;
-use crate::transaction::pending_ddl::path;
+use crate::transaction::pending_ddl::{path, sequence_owner};
 
 impl Session {
     pub(crate) async fn remove_tables(
@@ -62,6 +61,12 @@ impl Session {
             views.retain(|view| !is_named(view));
             self.remove_views(views, &what, cascade, cancel).await?;
             self.remove_routines_of_type((&table.namespace, &table.name), &what, cascade, cancel).await?;
+            Box::pin(self.detach_relation((&table.namespace, &table.name), &what, cascade, tables)).await?;
+            for owned in catalog.objects() {
+                if sequence_owner(&owned).is_some_and(|(owner, _)| owner == table.id) {
+                    Box::pin(self.detach_relation((&owned.namespace, &owned.name), &what, cascade, tables)).await?;
+                }
+            }
             self.keep(Command::DropTable {
                 namespace: table.namespace.clone(),
                 name: table.name.clone(),
@@ -132,7 +137,7 @@ impl Session {
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
                         self.detach_columns(object, &what, cascade, cancel).await?;
                     }
-                    ObjectKind::Sequence(_) => self.detach_columns(object, &what, cascade, cancel).await?,
+                    ObjectKind::Sequence(_) => Box::pin(self.detach_sequence(object, &what, cascade, cancel)).await?,
                 }
                 self.keep(Command::DropObject { oid: object.oid })?;
                 if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
@@ -149,7 +154,7 @@ impl Session {
         self.remove_objects(&objects, true, cancel).await
     }
 
-    /// Drops the columns of a type, or the defaults that use a sequence.
+    /// Drops the columns of a type.
     async fn detach_columns(
         &mut self,
         object: &Object,
@@ -165,9 +170,6 @@ impl Session {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
                     self.store_columns(table.id, cancel).await?;
-                } else if takes_values_of(column, object, &catalog) {
-                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
-                    self.set_default(table.id, &column.name, None).await?;
                 }
             }
         }
@@ -230,15 +232,6 @@ pub(crate) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Resul
         readers.extend(views_of(catalog, &reader.namespace, &reader.name));
     }
     Ok(())
-}
-
-/// Whether a column's DEFAULT is the next value of a sequence.
-pub(crate) fn takes_values_of(column: &Column, sequence: &Object, catalog: &StatementCatalog) -> bool {
-    let named = || {
-        let text = column.default.as_ref()?.strip_prefix("nextval('")?.rsplit_once('\'')?.0;
-        catalog.object(&Name::parse(&text.replace("''", "'")).ok()?)
-    };
-    named().is_some_and(|named| named.oid == sequence.oid)
 }
 
 fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<Object>>) {

@@ -47,9 +47,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let (ObjectKind::Domain(before), [action]) = (&object.kind, actions) else { return Ok(()) };
-        let empty = CreateTable { table: Name { schema: None, name: object.name.clone() }, ..CreateTable::default() };
-        let (mut table, _) = defined(&empty, object.namespace.clone(), catalog)?;
-        (table.schema.columns, table.constraints) = (vec![before.value.clone()], before.checks.clone());
+        let mut table = table_of_domain(object, before, catalog)?;
         match action {
             TableAction::SetDefault { default, .. } => table.schema.columns[0].default.clone_from(default),
             TableAction::SetNotNull { not_null, .. } => table.schema.columns[0].not_null = *not_null,
@@ -179,6 +177,14 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// The table with one column that stands for a domain.
+pub(super) fn table_of_domain(object: &Object, domain: &Domain, catalog: &StatementCatalog) -> Result<Table, SqlError> {
+    let empty = CreateTable { table: Name { schema: None, name: object.name.clone() }, ..CreateTable::default() };
+    let (mut table, _) = defined(&empty, object.namespace.clone(), catalog)?;
+    (table.schema.columns, table.constraints) = (vec![domain.value.clone()], domain.checks.clone());
+    Ok(table)
 }
 
 pub(crate) fn views_casting(object: &Object, catalog: &StatementCatalog) -> Vec<Arc<Object>> {

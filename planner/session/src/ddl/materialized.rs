@@ -9,6 +9,7 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, Insert, InsertSource, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -117,10 +118,10 @@ pub(super) fn plain_materialized(name: &Name, catalog: &StatementCatalog) -> Res
 /// A dump shows only the query, so the query must give the names of the columns.
 fn with_column_names(create: &CreateTableAs) -> String {
     if create.columns.is_empty() {
-        return create.query.to_string();
+        return sql_text(create.query.as_ref());
     }
     let names: Vec<_> = create.columns.iter().map(|name| quote_identifier(name)).collect();
-    format!("SELECT * FROM ({}) AS named ({})", create.query, names.join(", "))
+    format!("SELECT * FROM ({}) AS named ({})", sql_text(create.query.as_ref()), names.join(", "))
 }
 
 fn view_in(object: &mut Object) -> Result<&mut View, SqlError> {

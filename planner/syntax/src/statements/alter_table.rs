@@ -17,6 +17,7 @@ use super::indexes::{IndexShape, plain_column};
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::spellings::keyword;
 use crate::statement::OptionChange;
 use crate::tokens::Cursor;
@@ -231,7 +232,7 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
         AlterColumnOperation::SetNotNull => TableAction::SetNotNull { column, not_null: true },
         AlterColumnOperation::DropNotNull => TableAction::SetNotNull { column, not_null: false },
         AlterColumnOperation::SetDefault { value } => {
-            TableAction::SetDefault { column, default: Some(value.to_string()) }
+            TableAction::SetDefault { column, default: Some(sql_text(&value)) }
         }
         AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
         AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType(NewType {
@@ -239,7 +240,7 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
             sql_type: stored_type(&data_type)?,
             modifier: modifier(&data_type)?,
             user_type: user_type(&data_type),
-            using: using.map(|using| using.to_string()),
+            using: using.as_ref().map(sql_text),
         }),
         AlterColumnOperation::AddGenerated { .. } => {
             return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED among other actions is not supported"));
@@ -257,7 +258,7 @@ pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlE
             is_primary: false,
             nulls_equal: create.nulls_distinct == Some(false),
             is_index: true,
-            parts: parts.map(|part| part.column.expr.to_string()).collect(),
+            parts: parts.map(|part| sql_text(&part.column.expr)).collect(),
             condition: create.predicate.as_ref().map(bare_text),
         })
     } else {

@@ -13,6 +13,7 @@ use super::alter_table::NewColumn;
 use super::constraints;
 use super::sequences::{of_type, serial_type, with_options};
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
 use crate::trees::bare_text;
@@ -115,7 +116,7 @@ fn column(definition: &ast::ColumnDef) -> Result<Column, SqlError> {
             ColumnOption::NotNull => column.not_null = true,
             ColumnOption::Default(expr) => {
                 check_default(expr)?;
-                column.default = Some(expr.to_string());
+                column.default = Some(sql_text(expr));
             }
             ColumnOption::PrimaryKey(_) => column.not_null = true,
             ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}

@@ -12,6 +12,7 @@ use sqlparser::tokenizer::Token;
 
 use super::indexes::{IndexShape, plain_column};
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
 use crate::tokens::{Cursor, offset_of, slice, tokenize};
@@ -143,7 +144,7 @@ pub fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
         }
         ControlFlow::Continue(())
     });
-    Ok(expr.to_string())
+    Ok(sql_text(&expr))
 }
 
 /// A text that is no expression, such as an index's list of columns, with another name for a column.

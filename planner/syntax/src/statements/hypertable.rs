@@ -16,6 +16,7 @@ use sqlparser::ast::{
 
 use super::constraints::columns_in;
 use crate::name::Name;
+use crate::printing::sql_text;
 use crate::statement::{ChunkInterval, ComputedCall, HypertableCall, Partitioning, SpaceCall, Statement};
 use crate::trees::has_aggregate_clause;
 
@@ -57,13 +58,17 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
         "set_number_partitions" => "set_number_partitions",
         _ => return None,
     };
+    // Only the binder knows whether another schema has a routine of this name.
+    if crate::name::object_name(&function.name).is_ok_and(|name| name.schema.is_some_and(|schema| schema != "public")) {
+        return None;
+    }
     if has_aggregate_clause(&function) || query.fetch.is_some() || query.body.as_select()?.having.is_some() {
         return None;
     }
     let FunctionArguments::List(list) = function.args else { return None };
     let mut computed = Vec::new();
     visit_computed(&mut list.args.clone(), &mut |expr| {
-        computed.push(format!("({expr})::text AS a{}", computed.len()));
+        computed.push(format!("({})::text AS a{}", sql_text(&*expr), computed.len()));
     });
     let mut query = query.clone();
     let created = if selected.is_some() { reduce_to_guard(&mut query) } else { None };
@@ -112,7 +117,7 @@ fn for_each_row(query: &ast::Query, items: &[String]) -> Option<String> {
     // A name without quotes is printed as it is.
     let list = ast::Ident::new(if items.is_empty() { "1".to_owned() } else { items.join(", ") });
     select.projection = vec![SelectItem::UnnamedExpr(Expr::Identifier(list))];
-    Some(query.to_string())
+    Some(sql_text(&query))
 }
 
 impl ComputedCall {

@@ -15,6 +15,7 @@ use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{ChunkInterval, CreateTable, HypertableCall};
 use meridian_planner_syntax::statements::continuous::{NewAggregate, Refresh};
@@ -128,7 +129,7 @@ impl Design {
         let query = query.finish(&call, &spelling)?;
         let mut columns = columns_for(planning.query(&query)?.columns, &new.columns)?;
         columns[bucket].not_null = true;
-        let mut query = map_relations(&planning.query_with_fixed_times(&query.to_string())?, &mut |read| {
+        let mut query = map_relations(&planning.query_with_fixed_times(&sql_text(&query))?, &mut |read| {
             let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;

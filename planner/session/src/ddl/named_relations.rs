@@ -1,0 +1,185 @@
+//! The relations that defaults and checks name in literals, as `nextval('s')` and `'t'::regclass` do. Such a literal
+//! gets its schema when it is stored, follows a rename, and keeps its relation from being dropped.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::print::relation_constants;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::literals::{is_cast_to_text, replace_literals};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::qualified;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::ConstraintKind;
+use meridian_proto::object::{Domain, Object, ObjectKind};
+use tokio_util::sync::CancellationToken;
+
+use super::composites::all_texts;
+use super::dependents::is_relation;
+use super::domains::{table_of_domain, texts_of};
+use crate::session::Session;
+
+/// The schema and the name of a relation.
+type RelationPath<'a> = (&'a str, &'a str);
+
+impl Session {
+    /// A new expression of a table, with a schema in each literal that names a relation.
+    pub(super) fn with_relation_paths(
+        &self,
+        text: &str,
+        table: &Table,
+        catalog: &StatementCatalog,
+    ) -> Result<String, SqlError> {
+        let path = |(place, name): (Place, Name)| {
+            // The catalog lacks a new table, and the sequences that its serial columns name.
+            let is_new = || {
+                let mut named = texts_of(table).flat_map(|text| self.named_relations(text, table, catalog));
+                name.name == table.name
+                    || named
+                        .any(|(_, other)| other.name == name.name && other.schema.as_ref() == Some(&table.namespace))
+            };
+            let namespace = catalog.namespace_of(&name).or_else(|| is_new().then_some(table.namespace.as_str()))?;
+            Some((place, qualified(namespace, &name.name)))
+        };
+        let bare = self.named_relations(text, table, catalog).into_iter().filter(|(_, name)| name.schema.is_none());
+        replace_literals(text, &bare.filter_map(path).collect::<Vec<_>>())
+    }
+
+    /// Makes tables and domains name a relation by the path `to`. `catalog` has the relation under its old name.
+    pub(super) async fn follow_relation(
+        &mut self,
+        from: RelationPath<'_>,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let current = self.current_catalog();
+        for stored in current.tables() {
+            if self.names_relation(&stored, from, catalog) {
+                let (table, _) = self.definition(stored.id).await?;
+                self.keep_table(self.redirected(&table, from, to, catalog)?)?;
+            }
+        }
+        for object in current.objects() {
+            let ObjectKind::Domain(domain) = &object.kind else { continue };
+            let table = table_of_domain(&object, domain, catalog)?;
+            if self.names_relation(&table, from, catalog) {
+                let mut table = self.redirected(&table, from, to, catalog)?;
+                let domain = Domain { value: table.schema.columns.remove(0), checks: table.constraints };
+                self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(domain)), ..Object::clone(&object) })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the defaults and checks that name a relation, or rejects its DROP. The tables `dropped` go anyway.
+    pub(super) async fn detach_relation(
+        &mut self,
+        relation: RelationPath<'_>,
+        what: &str,
+        cascade: bool,
+        dropped: &[Arc<Table>],
+    ) -> Result<(), SqlError> {
+        let catalog = self.current_catalog();
+        for table in catalog.tables() {
+            if dropped.iter().any(|other| other.id == table.id) {
+                continue;
+            }
+            for constraint in &table.constraints {
+                if let ConstraintKind::Check(text) = &constraint.kind
+                    && !self.places_of(relation, text, &table, &catalog).is_empty()
+                {
+                    self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
+                    self.forget_constraint(table.id, &constraint.name).await?;
+                }
+            }
+            for column in &table.schema.columns {
+                if let Some(text) = &column.default
+                    && !self.places_of(relation, text, &table, &catalog).is_empty()
+                {
+                    let user = format!("default value for column {} of table {}", column.name, table.name);
+                    self.cascade_to(cascade, what, &user)?;
+                    self.set_default(table.id, &column.name, None).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::detach_relation`], and also for the views that use a sequence.
+    pub(super) async fn detach_sequence(
+        &mut self,
+        sequence: &Object,
+        what: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.detach_relation((&sequence.namespace, &sequence.name), what, cascade, &[]).await?;
+        let catalog = self.current_catalog();
+        let is_sequence =
+            |text: &str| Name::parse(text).is_ok_and(|name| is_relation(&name, &sequence.namespace, &sequence.name));
+        let mut views = catalog.objects();
+        views.retain(|object| match &object.kind {
+            ObjectKind::View(view) if may_name(&view.query, &sequence.name) => {
+                let query = self.bound_view(&view.query, &catalog);
+                query.iter().flat_map(relation_constants).any(|(_, text)| is_sequence(&text))
+            }
+            _ => false,
+        });
+        self.remove_views(views, what, cascade, cancel).await
+    }
+
+    fn redirected(
+        &self,
+        table: &Table,
+        from: RelationPath<'_>,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<Table, SqlError> {
+        let mut redirected = table.clone();
+        for text in all_texts(&mut redirected) {
+            let places = self.places_of(from, text, table, catalog).into_iter();
+            *text = replace_literals(text, &places.map(|place| (place, to.to_owned())).collect::<Vec<_>>())?;
+        }
+        Ok(redirected)
+    }
+
+    fn names_relation(&self, table: &Table, relation: RelationPath<'_>, catalog: &StatementCatalog) -> bool {
+        texts_of(table).any(|text| !self.places_of(relation, text, table, catalog).is_empty())
+    }
+
+    fn places_of(
+        &self,
+        (namespace, relation): RelationPath<'_>,
+        text: &str,
+        table: &Table,
+        catalog: &StatementCatalog,
+    ) -> Vec<Place> {
+        if !may_name(text, relation) {
+            return Vec::new();
+        }
+        // Earlier releases have stored names without a schema. The relation beside the table is the likeliest.
+        let beside = Name { schema: Some(table.namespace.clone()), name: relation.to_owned() };
+        let is_meant = |name: &Name| {
+            let found = name.schema.as_deref().or_else(|| catalog.namespace_of(&beside));
+            name.name == relation && found.or_else(|| catalog.namespace_of(name)) == Some(namespace)
+        };
+        let named = self.named_relations(text, table, catalog).into_iter();
+        named.filter(|(_, name)| is_meant(name)).map(|(place, _)| place).collect()
+    }
+
+    fn named_relations(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Vec<(Place, Name)> {
+        let to = Assignment::to(Clause::Argument, &[]);
+        let query = uninterrupted(|| self.planning(&catalog.unchecked()).bind_value(text, table, to).ok());
+        let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(text, *place));
+        constants.filter_map(|(place, name)| Some((place, Name::parse(&name).ok()?))).collect()
+    }
+}
+
+/// Spares a DROP or a rename the binding of most definitions in the catalog.
+fn may_name(text: &str, relation: &str) -> bool {
+    let words = relation.to_lowercase();
+    text.contains('\'') && words.split(['\'', '"', '\\']).all(|word| text.to_lowercase().contains(word))
+}

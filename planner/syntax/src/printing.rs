@@ -1,0 +1,52 @@
+//! Prints a syntax tree so that the parser reads the same tree again. sqlparser's `Display` does not: it takes two
+//! quotes, or a quote after a backslash, as escaped already, and joins two minus signs to the start of a comment.
+
+use std::fmt::Display;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{Expr, Ident, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut};
+
+use crate::walk::WalkMut;
+
+pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
+    let mut escaped = tree.clone();
+    let _ = escaped.walk_mut(&mut Escaping);
+    escaped.to_string()
+}
+
+struct Escaping;
+
+impl VisitorMut for Escaping {
+    type Break = ();
+
+    fn post_visit_value(&mut self, literal: &mut ValueWithSpan) -> ControlFlow<()> {
+        if let Value::SingleQuotedString(text) | Value::NationalStringLiteral(text) = &mut literal.value {
+            *text = text.replace('\'', "''");
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<()> {
+        if name.quote_style == Some('"') {
+            name.value = name.value.replace('"', "\"\"");
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::UnaryOp { op, expr: operand } = expr
+            && *op != UnaryOperator::Not
+            && starts_with_operator(operand)
+        {
+            **operand = Expr::Nested(Box::new(std::mem::replace(operand.as_mut(), Expr::value(Value::Null))));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn starts_with_operator(mut expr: &Expr) -> bool {
+    while let Expr::BinaryOp { left, .. } = expr {
+        expr = left;
+    }
+    matches!(expr, Expr::UnaryOp { .. })
+}
