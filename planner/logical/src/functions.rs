@@ -5,8 +5,10 @@ mod abbreviations;
 pub(crate) mod advisory;
 pub(crate) mod closure;
 pub mod convert;
+pub(crate) mod distinct_by;
 pub(crate) mod domains;
 pub(crate) mod enums;
+pub(crate) mod frame_offsets;
 pub(crate) mod frames;
 pub mod identifiers;
 pub(crate) mod or_empty;
@@ -20,6 +22,7 @@ pub(crate) mod series_list;
 pub(crate) mod shift;
 pub(crate) mod single;
 pub(crate) mod spread;
+pub(crate) mod tiles;
 pub(crate) mod time_bound;
 pub(crate) mod typed;
 

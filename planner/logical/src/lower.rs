@@ -27,6 +27,7 @@ mod ctes;
 mod set_operations;
 mod from;
 mod limits;
+mod side_effects;
 mod select;
 mod outputs;
 
@@ -102,6 +103,8 @@ struct Frame {
     aggregates: Vec<Value>,
     windows: Vec<Value>,
     sets: HashMap<usize, Value>,
+    /// Whether the expression at hand gives a column its value.
+    is_in_target: bool,
     ctes: Vec<CteRows>,
     /// The scans by which the recursive terms of CTEs read the rows of the step before.
     work_tables: HashMap<usize, LogicalPlan>,

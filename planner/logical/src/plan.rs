@@ -33,6 +33,7 @@ use crate::rules::awaited_sorts::project_awaited_keys;
 use crate::rules::decorrelate::Decorrelate;
 use crate::rules::effects::{blocking, obey_conditions};
 use crate::rules::guards::{guard, guard_plan};
+use crate::rules::inherited_order::order_limited_unions;
 use crate::rules::lateral_sets::LateralSets;
 use crate::rules::long_lists::{halve_long_lists, without_long_lists};
 use crate::rules::nested_cases::{split_cases, split_cases_of_plan};
@@ -224,6 +225,7 @@ impl<'a> Planning<'a> {
         let optimize = |plan| self.base.optimizer().optimize(plan, self.base, |_, _| {});
         let plan = interruptible(|| Ok(without_long_lists(planned.plan, optimize)?))?;
         check_casts(&plan)?;
+        let plan = order_limited_unions(plan)?;
         let plan = halve_long_lists(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)?;
         let plan = interruptible(|| Ok(split_cases_of_plan(plan, self.base)?))?;
         Ok(if planned.has_awaited_calls { obey_conditions(plan)? } else { plan })

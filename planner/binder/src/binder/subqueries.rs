@@ -89,8 +89,7 @@ impl Binder<'_> {
         is_all: bool,
     ) -> Result<Expr> {
         let (place, is_row) = (value.place, matches!(&value.node, Node::Row { marker: None, .. }));
-        let is_membership = symbol == if is_all { "<>" } else { "=" };
-        let Some(comparison) = Comparison::parse(symbol).filter(|_| !is_row || is_membership) else {
+        let Some(comparison) = Comparison::parse(symbol) else {
             let rows = match is_row {
                 true => linked(Sublink::Array, self.subquery_of_rows(written)?),
                 false => self.sublink(Sublink::Array, written)?,

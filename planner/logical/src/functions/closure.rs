@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
 use arrow::buffer::OffsetBuffer;
-use arrow::compute::{cast, take};
+use arrow::compute::{cast, concat, take};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue};
@@ -17,10 +17,15 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::string_budget::column_of;
+use meridian_planner_base::errors::external;
+use meridian_planner_base::supervision::block_on;
+use tokio::sync::Mutex;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Over {
     Value,
+    /// Like `Value`, but the whole body is evaluated for one row before the next.
+    Rows,
     /// The elements of the outermost dimension. Each further dimension has a closure within the body.
     Elements,
 }
@@ -35,6 +40,8 @@ pub(crate) struct Closure {
     /// Shows the body, since DataFusion tells the columns of a plan apart by the names of their expressions.
     name: String,
     signature: Signature,
+    /// Lock that keeps the rows of parallel partitions from running at the same time.
+    serial: Mutex<()>,
 }
 
 impl Closure {
@@ -45,9 +52,31 @@ impl Closure {
         inputs: SchemaRef,
         body_type: DataType,
     ) -> Self {
-        let name = format!("{}[{body}]", if over == Over::Value { "once" } else { "each" });
+        let name = format!("{}[{body}]", if over == Over::Elements { "each" } else { "once" });
         let volatility = if body.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
-        Self { over, body, compiled, inputs, body_type, name, signature: Signature::variadic_any(volatility) }
+        Self {
+            over,
+            body,
+            compiled,
+            inputs,
+            body_type,
+            name,
+            serial: Mutex::new(()),
+            signature: Signature::variadic_any(volatility),
+        }
+    }
+
+    pub(crate) fn body(&self) -> &Expr {
+        &self.body
+    }
+
+    fn row_by_row(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
+        let _serial = self.serial.try_lock().or_else(|_| block_on(self.serial.lock())).map_err(external)?;
+        let mut results = vec![new_empty_array(&self.body_type)];
+        for row in 0..columns[0].len() {
+            results.push(self.evaluate(&columns.iter().map(|column| column.slice(row, 1)).collect::<Vec<_>>())?);
+        }
+        Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
     }
 
     fn evaluate(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -111,7 +140,7 @@ impl ScalarUDFImpl for Closure {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.over {
-            Over::Value => self.body_type.clone(),
+            Over::Value | Over::Rows => self.body_type.clone(),
             Over::Elements => DataType::new_list(self.body_type.clone(), true),
         })
     }
@@ -123,6 +152,7 @@ impl ScalarUDFImpl for Closure {
         let column = |arg: &ColumnarValue| column_of(arg, rows);
         let result = match self.over {
             Over::Value => self.evaluate(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
+            Over::Rows => self.row_by_row(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
             Over::Elements => self.of_elements(&column(&args.args[0])?, &args.args[1..])?,
         };
         if is_constant {

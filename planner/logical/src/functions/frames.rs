@@ -1,5 +1,5 @@
-//! Functions over window frames that DataFusion lacks: those with EXCLUDE, and `nth_value` with a position that differs
-//! by row. Each frame is aggregated anew, as PostgreSQL does with an exclusion.
+//! Functions over window frames that DataFusion lacks: those with EXCLUDE or computed offsets, and `nth_value` with a
+//! position that differs by row. Each frame is aggregated anew, as PostgreSQL does with an exclusion.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +13,11 @@ use datafusion::logical_expr::{AggregateUDF, PartitionEvaluator, Signature, Vola
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column, Literal};
 use meridian_hyperfunctions::failures::refusal;
+use meridian_planner_base::errors::external;
 use meridian_planner_binder::tree::Exclusion;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
+
+use super::frame_offsets::ComputedFrame;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum OfFrame {
@@ -27,8 +30,13 @@ pub(crate) enum OfFrame {
     Last,
 }
 
-/// The function takes the arguments of `of`, and then whether a row counts.
-pub(crate) fn over_frames(of: OfFrame, exclusion: Option<Exclusion>, result: DataType) -> Arc<WindowUDF> {
+/// The function takes the arguments of `of`, then whether a row counts, and then the computed offsets.
+pub(crate) fn over_frames(
+    of: OfFrame,
+    exclusion: Option<Exclusion>,
+    computed: Option<ComputedFrame>,
+    result: DataType,
+) -> Arc<WindowUDF> {
     let mut name = match &of {
         OfFrame::Aggregate { function, is_distinct: false } => function.name().to_owned(),
         OfFrame::Aggregate { function, is_distinct: true } => format!("{}_distinct", function.name()),
@@ -37,16 +45,23 @@ pub(crate) fn over_frames(of: OfFrame, exclusion: Option<Exclusion>, result: Dat
     };
     name.extend(exclusion.map(|exclusion| format!(" EXCLUDE {}", exclusion.words())));
     let signature = Signature::variadic_any(Volatility::Immutable);
-    Arc::new(WindowUDF::from(Framed { of, exclusion, result, name, signature }))
+    Arc::new(WindowUDF::from(Framed { of, exclusion, computed, result, name, signature }))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Framed {
     of: OfFrame,
     exclusion: Option<Exclusion>,
+    computed: Option<ComputedFrame>,
     result: DataType,
     name: String,
     signature: Signature,
+}
+
+impl Framed {
+    fn offset_count(&self) -> usize {
+        self.computed.as_ref().map_or(0, ComputedFrame::offset_count)
+    }
 }
 
 impl WindowUDFImpl for Framed {
@@ -59,7 +74,7 @@ impl WindowUDFImpl for Framed {
     }
 
     fn partition_evaluator(&self, args: PartitionEvaluatorArgs) -> Result<Box<dyn PartitionEvaluator>> {
-        let fields = args.input_fields()[..args.input_fields().len() - 1].to_vec();
+        let fields = args.input_fields()[..args.input_fields().len() - 1 - self.offset_count()].to_vec();
         // Aggregates read some arguments, such as a delimiter, from their literals.
         let argument = |(at, (field, given)): (usize, (&FieldRef, &Arc<dyn PhysicalExpr>))| match given.is::<Literal>()
         {
@@ -93,7 +108,11 @@ impl PartitionEvaluator for Frames {
     /// `columns` has the sort keys after the arguments.
     fn evaluate_ranges(&mut self, columns: &[ArrayRef], frames: &[Range<usize>]) -> Result<ArrayRef> {
         let (values, rest) = columns.split_at(self.arguments.len());
-        let (counts, keys) = (rest[0].as_boolean(), &rest[1..]);
+        let counts = rest[0].as_boolean();
+        let (offsets, keys) = rest[1..].split_at(self.function.offset_count());
+        let computed = self.function.computed.as_ref().map(|frame| frame.ranges(offsets, keys));
+        let computed = computed.transpose().map_err(external)?;
+        let frames = computed.as_deref().unwrap_or(frames);
         let groups = if keys.is_empty() { Vec::from_iter(Some(0..frames.len())) } else { partition(keys)?.ranges() };
         let rows = groups.into_iter().flat_map(|peers| peers.clone().map(move |row| (row, peers.clone())));
         let pieces = rows.map(|(row, peers)| pieces_of(&frames[row], row, peers, self.function.exclusion));

@@ -5,8 +5,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use arrow::array::Float64Array;
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use arrow::array::{Float64Array, TimestampMicrosecondArray};
 use arrow::datatypes::{DataType, Field, Float64Type, TimeUnit};
 use async_trait::async_trait;
 use datafusion::common::types::{NativeType, logical_float64, logical_string};
@@ -39,6 +39,7 @@ enum Kind {
     TransactionTime,
     StatementTime,
     ClockTime,
+    DistinctClockTime,
     Date,
     LocalTimestamp,
     LocalTime,
@@ -110,6 +111,7 @@ impl Kind {
             "now" | "transaction_timestamp" | "current_timestamp" => Self::TransactionTime,
             "statement_timestamp" => Self::StatementTime,
             "clock_timestamp" => Self::ClockTime,
+            "distinct_clock_timestamp" => Self::DistinctClockTime,
             "current_date" | "today" => Self::Date,
             "localtimestamp" => Self::LocalTimestamp,
             "localtime" => Self::LocalTime,
@@ -168,9 +170,12 @@ impl Hash for SessionFunction {
 impl Kind {
     fn volatility(self) -> Volatility {
         match self {
-            Self::SetConfig | Self::ClockTime | Self::Sleep | Self::SetSeed | Self::SeededRandom => {
-                Volatility::Volatile
-            }
+            Self::SetConfig
+            | Self::ClockTime
+            | Self::DistinctClockTime
+            | Self::Sleep
+            | Self::SetSeed
+            | Self::SeededRandom => Volatility::Volatile,
             // Constant within its one statement, since each statement has its own instance.
             _ => Volatility::Immutable,
         }
@@ -206,7 +211,9 @@ impl Kind {
     fn return_type(self) -> DataType {
         match self {
             Self::BackendPid => DataType::Int32,
-            Self::TransactionTime | Self::StatementTime | Self::ClockTime => SqlType::Timestamptz.arrow(),
+            Self::TransactionTime | Self::StatementTime | Self::ClockTime | Self::DistinctClockTime => {
+                SqlType::Timestamptz.arrow()
+            }
             Self::Date => DataType::Date32,
             Self::LocalTimestamp => SqlType::Timestamp.arrow(),
             Self::LocalTime => DataType::Time64(TimeUnit::Microsecond),
@@ -243,7 +250,6 @@ impl ScalarUDFImpl for SessionFunction {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let environment = &self.environment;
         let text = |text: String| ScalarValue::Utf8(Some(text));
-        let time = |us: i64| ScalarValue::TimestampMicrosecond(Some(us), Some(Arc::from("UTC")));
         let value = match self.kind {
             kind if kind.is_clock() => kind.time(environment),
             Kind::Version => text(version()),
@@ -276,7 +282,8 @@ impl ScalarUDFImpl for SessionFunction {
                 });
                 ScalarValue::Utf8(Some(name.unwrap_or_else(|| "unknown".to_owned())))
             }
-            Kind::ClockTime => time(clock_us()),
+            Kind::ClockTime => return Ok(times((0..args.number_rows).map(|_| clock_us()))),
+            Kind::DistinctClockTime => return Ok(distinct_times(args.number_rows)),
             Kind::InRecovery => ScalarValue::Boolean(Some(false)),
             Kind::Sleep => return internal_err!("pg_sleep runs asynchronously"),
             _ => return internal_err!("{} has no value", self.name),
@@ -289,6 +296,20 @@ impl ScalarUDFImpl for SessionFunction {
 pub fn clock_us() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX - 1)
+}
+
+fn times(values_us: impl Iterator<Item = i64>) -> ColumnarValue {
+    ColumnarValue::Array(Arc::new(TimestampMicrosecondArray::from_iter_values(values_us).with_timezone("UTC")))
+}
+
+/// One microsecond for each row. PostgreSQL takes longer to store a row, so schemas use the clock as a key.
+fn distinct_times(rows: usize) -> ColumnarValue {
+    let start_us = clock_us();
+    if rows > 1 {
+        // No row's time may lie in the future.
+        std::thread::sleep(Duration::from_micros(rows as u64));
+    }
+    times((start_us..).take(rows))
 }
 
 fn version() -> String {

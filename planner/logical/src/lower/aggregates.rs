@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Column;
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
-use datafusion::logical_expr::{Expr, Operator, SortExpr, WindowFrame, WindowFunctionDefinition};
+use datafusion::logical_expr::{Expr, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit};
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Kind, Special};
@@ -15,13 +15,21 @@ use meridian_proto::packed::Packed;
 
 use super::calls::pair;
 use super::keys::Use;
-use super::value::Typed;
+use super::value::{Typed, flat_case};
 use super::verbatim::AGGREGATED;
 use super::{Lowering, Result, Value, lost};
+use crate::functions::distinct_by::distinct_by;
+use crate::functions::frame_offsets::ComputedFrame;
 use crate::functions::frames::{OfFrame, over_frames};
+use crate::functions::records::row_key;
+use crate::rules::partial_functions::is_partial;
 
 /// The kernels that return the value of the row with the least key, and that with the greatest.
 const ENDS: [&str; 2] = ["first", "last"];
+
+/// The kernels that DataFusion may run backwards over a window to save a sort. They ignore the order of their rows, and
+/// can forget a row.
+const REVERSIBLE: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
@@ -34,10 +42,26 @@ pub(super) struct Sink {
 #[derive(Clone, Default)]
 pub(super) struct Clauses {
     pub is_distinct: bool,
+    /// The key of DISTINCT over several arguments.
+    pub distinct_key: Option<Value>,
     pub ignores_nulls: bool,
     pub filter: Option<Expr>,
     pub order: Vec<SortExpr>,
     pub over: Option<Over>,
+}
+
+impl Clauses {
+    /// Keeps an argument or a sort key from the rows that FILTER excludes. Windows and sorts compute it for all rows.
+    fn guarded(&self, expr: Expr) -> Expr {
+        let may_fail = match self.over {
+            Some(_) => !matches!(expr, Expr::Column(_)) && expr.any_column_refs(),
+            None => !self.order.is_empty() && is_partial(&expr),
+        };
+        match self.filter.as_ref().filter(|filter| may_fail && !filter.is_volatile()) {
+            Some(filter) => flat_case(None, vec![(Box::new(filter.clone()), Box::new(expr))], None),
+            None => expr,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -46,6 +70,15 @@ pub(super) struct Over {
     pub order: Vec<SortExpr>,
     pub frame: WindowFrame,
     pub exclusion: Option<tree::Exclusion>,
+    /// The frame's offsets, if they are known only when the query runs.
+    pub computed_offsets: Vec<Value>,
+}
+
+impl Over {
+    /// Whether DataFusion cannot find the rows of the frame.
+    pub(super) fn has_own_frames(&self) -> bool {
+        self.exclusion.is_some() || !self.computed_offsets.is_empty()
+    }
 }
 
 impl Lowering<'_> {
@@ -55,7 +88,9 @@ impl Lowering<'_> {
         aggregate: &tree::Aggregate,
         over: Option<Over>,
     ) -> Result<Value> {
-        let (call, mut values) = (&aggregate.call, self.values(&aggregate.call.arguments)?);
+        let call = &aggregate.call;
+        let mut values =
+            call.arguments.iter().map(|argument| self.ordered_value(argument)).collect::<Result<Vec<_>>>()?;
         self.align_polymorphic(call, &mut values)?;
         let mut clauses = self.clauses(aggregate, over)?;
         if aggregate.is_distinct && call.function.special() != Some(Special::Count) {
@@ -70,6 +105,11 @@ impl Lowering<'_> {
                     .for_each(|sort| sort.expr = one_zero.expr.clone());
                 *value = one_zero;
             }
+        }
+        if aggregate.is_distinct && aggregate.result == Type::Interval && clauses.filter.is_none() {
+            // Without a FILTER, DataFusion would group by the bytes first, in which equal intervals may differ.
+            clauses.filter =
+                values.first().filter(|value| !value.expr.is_volatile()).map(|value| value.expr.clone().is_not_null());
         }
         let value = match call.function.implementation {
             Implementation::Kernel(name) if call.function.kind == Kind::Window && clauses.over.is_some() => {
@@ -95,6 +135,14 @@ impl Lowering<'_> {
                 let picked = self.emit(sink, &name, values, &clauses)?;
                 self.labels(picked, &aggregate.result)?
             }
+            // Among rows of one time, the first in the given order wins.
+            Implementation::Kernel(name) if ENDS.contains(&name) && !clauses.order.is_empty() => {
+                let [value, time] = pair(values)?;
+                let time = self.key(time, &call.arguments[1].of, Use::Order)?.expr;
+                clauses.filter = clauses.filter.into_iter().chain([time.clone().is_not_null()]).reduce(Expr::and);
+                clauses.order.insert(0, time.sort(name == ENDS[0], false));
+                self.emit(sink, "first_value", vec![value], &Clauses { is_distinct: false, ..clauses })?
+            }
             Implementation::Kernel(name) if ENDS.contains(&name) => {
                 let of = &call.arguments[1].of;
                 if matches!(of.innermost(), Type::Enum(_) | Type::Record(_)) || has_keyed_elements(of) {
@@ -104,7 +152,13 @@ impl Lowering<'_> {
             }
             // The statistics of pairs are DataFusion's, which leaves NaNs as the processor makes them.
             Implementation::Kernel(name) if values.len() == 2 && aggregate.result == Type::Float8 => {
-                let result = self.emit(sink, name, values, &clauses)?;
+                let mut result = self.emit(sink, name, values.clone(), &clauses)?;
+                if name == "regr_r2" {
+                    // A horizontal line fits perfectly. DataFusion has no result for it.
+                    let is_flat = self.emit(sink, "regr_syy", values.clone(), &clauses)?.expr.eq(lit(0.0));
+                    let is_line = self.emit(sink, "regr_sxx", values, &clauses)?.expr.not_eq(lit(0.0));
+                    result = Value::constant(1.0).when(is_flat.and(is_line), Some(result));
+                }
                 self.kernel("one_nan", vec![result])?
             }
             Implementation::Kernel(name) => self.emit(sink, name, values, &clauses)?,
@@ -128,7 +182,14 @@ impl Lowering<'_> {
             )?);
         }
         let filter = aggregate.filter.as_ref().map(|filter| self.value(filter)).transpose()?.map(|filter| filter.expr);
-        Ok(Clauses { is_distinct: aggregate.is_distinct, ignores_nulls: aggregate.ignores_nulls, filter, order, over })
+        Ok(Clauses {
+            is_distinct: aggregate.is_distinct,
+            ignores_nulls: aggregate.ignores_nulls,
+            filter,
+            order,
+            over,
+            distinct_key: None,
+        })
     }
 
     fn special_aggregate(
@@ -141,6 +202,13 @@ impl Lowering<'_> {
     ) -> Result<Value> {
         let arguments = &aggregate.call.arguments;
         let of = arguments.first().map_or(&Type::Unknown, |first| &first.of);
+        let gathers_pairs = special == Special::JsonObjectAgg
+            || special == Special::StringAgg && self.folded(values[1].clone()).literal().is_none();
+        let clauses = if clauses.is_distinct && gathers_pairs {
+            self.distinct_rows(&values, arguments, clauses)?
+        } else {
+            clauses
+        };
         match special {
             Special::Count if values.is_empty() => self.emit(sink, "count", vec![Value::constant(1_i64)], &clauses),
             Special::Count if clauses.is_distinct => {
@@ -165,7 +233,6 @@ impl Lowering<'_> {
                 let [key, value] = pair(values)?;
                 let key = self.verbatim_key(key, (&arguments[0]).into())?;
                 let value = self.verbatim(value, (&arguments[1]).into(), None)?;
-                let clauses = Clauses { is_distinct: false, ..clauses };
                 let lists = [self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.object_of_lists(lists, AGGREGATED)
             }
@@ -177,7 +244,6 @@ impl Lowering<'_> {
                 let [key, value] = pair(values)?;
                 let (key, value) =
                     (self.json_key(key, (&arguments[0]).into())?, self.json_of(value, (&arguments[1]).into())?);
-                let clauses = Clauses { is_distinct: false, ..clauses };
                 let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.kernel("jsonb_object_of", lists)
             }
@@ -224,6 +290,17 @@ impl Lowering<'_> {
         self.labels(gathered, &of.clone().array())
     }
 
+    /// The clauses by which [`Self::gather`] takes each combination of the arguments once, in their order.
+    fn distinct_rows(&mut self, values: &[Value], arguments: &[tree::Expr], mut clauses: Clauses) -> Result<Clauses> {
+        let mut parts = vec![Value::constant(true)];
+        for (value, argument) in values.iter().zip(arguments) {
+            parts.push(self.key(value.clone(), &argument.of, Use::Part)?);
+        }
+        let key = self.invoke(&row_key(), parts)?;
+        clauses.order.push(key.expr.clone().sort(true, false));
+        Ok(Clauses { is_distinct: false, distinct_key: Some(key), ..clauses })
+    }
+
     /// An array is kept as bytes, since DataFusion charges each value that it keeps with the whole batch.
     fn distinct_key(&mut self, value: Value, of: &Type) -> Result<Value> {
         let key = self.key(value, of, Use::Hash)?;
@@ -235,7 +312,10 @@ impl Lowering<'_> {
         if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
             clauses.order.push(value.expr.clone().sort(true, false));
         }
-        self.emit(sink, "array_agg", vec![value], &clauses)
+        let values = self.emit(sink, "array_agg", vec![value], &clauses)?;
+        let Some(key) = clauses.distinct_key.take() else { return Ok(values) };
+        let keys = self.emit(sink, "array_agg", vec![key], &clauses)?;
+        self.invoke(&distinct_by(), vec![values, keys])
     }
 
     fn string_agg(&mut self, sink: &mut Sink, [text, delimiter]: [Value; 2], mut clauses: Clauses) -> Result<Value> {
@@ -317,11 +397,17 @@ impl Lowering<'_> {
         let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
         let data_type = function.return_field(&fields)?.data_type().clone();
         if let Some(over) = &clauses.over {
-            if over.exclusion.is_some() {
+            let values = values.into_iter().map(|value| Value { expr: clauses.guarded(value.expr), ..value }).collect();
+            if over.has_own_frames() {
                 let of = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
                 return Ok(self.add_framed(sink, of, values, data_type, clauses));
             }
-            if !over.frame.is_ever_expanding() {
+            let may_be_reversed =
+                !over.order.is_empty() && !matches!(function.reverse_udf(), ReversedUDAF::NotSupported);
+            // The form for moving frames is never reversed.
+            if !over.frame.is_ever_expanding()
+                || may_be_reversed && (clauses.is_distinct || !REVERSIBLE.contains(&name))
+            {
                 function = over_moving_frame(&function);
             }
             return Ok(self.add_window(
@@ -340,8 +426,9 @@ impl Lowering<'_> {
                 .filter(|sort| Some(&sort.expr) == first.as_ref())
                 .for_each(|sort| sort.expr = values[0].expr.clone());
         }
-        let (arguments, filter) =
-            (values.into_iter().map(|value| value.expr).collect(), clauses.filter.clone().map(Box::new));
+        let order = order.into_iter().map(|sort| SortExpr { expr: clauses.guarded(sort.expr), ..sort }).collect();
+        let arguments = values.into_iter().map(|value| clauses.guarded(value.expr)).collect();
+        let filter = clauses.filter.clone().map(Box::new);
         let nulls = clauses.ignores_nulls.then_some(NullTreatment::IgnoreNulls);
         let call =
             AggregateFunction::new_udf(Arc::clone(&function), arguments, clauses.is_distinct, filter, order, nulls);
@@ -355,10 +442,14 @@ impl Lowering<'_> {
             Expr::Column(column) => column.clone(),
             other => Column::new_unqualified(other.schema_name().to_string()),
         };
-        if items.contains(&value.expr) && !value.expr.is_volatile() {
+        // Only their names tell a timestamp from a timestamptz with the same digits.
+        let is_same = |item: &Expr| *item == value.expr && item.qualified_name() == value.expr.qualified_name();
+        if items.iter().any(is_same) && !value.expr.is_volatile() {
             return Value::new(Expr::Column(column), value.data_type);
         }
-        let is_free = !self.columns.contains_key(&column) && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
+        let is_free = !self.columns.contains_key(&column)
+            && !items.contains(&value.expr)
+            && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
         let (item, column) = match is_free || matches!(value.expr, Expr::Column(_)) {
             true => (value.expr, self.column(column, value.data_type)),
             false => self.named(label, value),
@@ -379,7 +470,11 @@ impl Lowering<'_> {
         let is_there = clauses.ignores_nulls.then(|| values[0].expr.clone().is_not_null());
         let counts = clauses.filter.clone().into_iter().chain(is_there).reduce(Expr::and);
         values.push(counts.map_or_else(|| Value::constant(true), Value::flag));
-        let function = over_frames(of, clauses.over.as_ref().and_then(|over| over.exclusion), data_type.clone());
+        let computed = clauses.over.as_ref().filter(|over| !over.computed_offsets.is_empty());
+        values.extend(computed.iter().flat_map(|over| over.computed_offsets.clone()));
+        let computed = computed.map(|over| ComputedFrame::new(over.frame.clone(), &over.order));
+        let function =
+            over_frames(of, clauses.over.as_ref().and_then(|over| over.exclusion), computed, data_type.clone());
         let clauses = Clauses { over: clauses.over.clone(), ..Clauses::default() };
         self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, &clauses)
     }

@@ -86,7 +86,8 @@ impl Lowering<'_> {
             }
             Implementation::Sql(..) => {
                 let body = call.body.as_ref().ok_or_else(|| lost("a definition"))?;
-                let frame = Frame { relations: [(0, values)].into(), ..Frame::default() };
+                let is_in_target = self.frames.last().is_some_and(|frame| frame.is_in_target);
+                let frame = Frame { relations: [(0, values)].into(), is_in_target, ..Frame::default() };
                 return self.in_frame(frame, |lowering| lowering.values(&body.targets));
             }
             Implementation::Special(Special::Numbered) => {

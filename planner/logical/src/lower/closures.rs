@@ -25,11 +25,18 @@ impl Lowering<'_> {
 
     /// Compiles a deep nest of CASEs, so that the levels around it see only a call.
     pub(super) fn bound_nesting(&mut self, value: Value) -> Result<Value> {
-        if !is_costly_to_type(&value.expr) {
-            return Ok(value);
-        }
+        if is_costly_to_type(&value.expr) { self.opaque(value) } else { Ok(value) }
+    }
+
+    /// Compiles an expression, so that no rule sees its parts.
+    pub(super) fn opaque(&mut self, value: Value) -> Result<Value> {
         // A closure needs one input to know the number of rows.
         self.closure(Over::Value, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
+    }
+
+    /// Compiles an expression so that all its calls for one row come before those for the next.
+    pub(super) fn row_by_row(&mut self, value: Value) -> Result<Value> {
+        self.closure(Over::Rows, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// The array of an expression's values for the elements of `array`.

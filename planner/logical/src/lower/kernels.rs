@@ -43,8 +43,21 @@ impl Lowering<'_> {
         let needs_session = || {
             self.has_seed || self.statement.generic.is_some() || self.statement.environment.settings().random.is_some()
         };
-        let kernel = self.find_kernel(if name == "random" && needs_session() { "seeded_random" } else { name })?;
-        self.invoke(&kernel, arguments)
+        let kernel = match name {
+            "random" if needs_session() => "seeded_random",
+            "clock_timestamp" if self.frames.last().is_some_and(|frame| frame.is_in_target) => {
+                "distinct_clock_timestamp"
+            }
+            _ => name,
+        };
+        let kernel = self.find_kernel(kernel)?;
+        // DataFusion would take this call for that with a timestamptz of the same digits, which shifts the other way.
+        let has_twin = matches!((name, arguments.as_slice()), ("timezone", [zone, time])
+            if matches!(time.data_type, DataType::Timestamp(_, None))
+                && zone.expr.any_column_refs()
+                && !time.expr.any_column_refs());
+        let value = self.invoke(&kernel, arguments)?;
+        if has_twin { self.opaque(value) } else { Ok(value) }
     }
 
     pub(super) fn invoke(&mut self, kernel: &ScalarUDF, arguments: Vec<Value>) -> Result<Value> {

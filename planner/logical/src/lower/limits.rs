@@ -5,13 +5,16 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, WindowFrame, lit};
+use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::tree::{self, Query};
 use meridian_proto::sqlstate::{INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE};
 
 use super::aggregates::{Clauses, Over, Sink};
 use super::windows::windowed;
-use super::{Lowering, Result, Value, filtered};
+use super::{Lowering, Result, Value, filtered, projected};
+use crate::rules::decorrelate::has_subquery;
+use crate::rules::inherited_order::{BranchRows, KeyedRows};
 
 impl Lowering<'_> {
     /// `order` is the one that the rows of `plan` have.
@@ -26,12 +29,22 @@ impl Lowering<'_> {
         match (constant(&offset), constant(&limit)) {
             (Some(None), Some(None)) => return Ok(plan),
             (Some(skip), Some(fetch)) if !query.with_ties => {
+                if order.is_empty()
+                    && let Some(limited) = limit_in_inherited_order(&plan, skip.unwrap_or(0), fetch)?
+                {
+                    return Ok(limited);
+                }
                 return Ok(LogicalPlanBuilder::from(plan).limit(skip.unwrap_or(0), fetch)?.build()?);
             }
             _ => {}
         }
-        let over =
-            Over { partition: Vec::new(), order: order.to_vec(), frame: WindowFrame::new(None), exclusion: None };
+        let over = Over {
+            partition: Vec::new(),
+            order: order.to_vec(),
+            frame: WindowFrame::new(None),
+            exclusion: None,
+            computed_offsets: Vec::new(),
+        };
         let (mut sink, clauses) = (Sink::default(), Clauses { over: Some(over), ..Clauses::default() });
         let mut number = |name| {
             Ok::<_, SqlError>(
@@ -65,6 +78,22 @@ impl Lowering<'_> {
             _ => Ok(count.filter(|count| !count.is_null())),
         }
     }
+}
+
+/// Limits a select list over sorted rows, if a subquery will put a join between the sort and the limit.
+fn limit_in_inherited_order(plan: &LogicalPlan, skip: usize, fetch: Option<usize>) -> Result<Option<LogicalPlan>> {
+    let LogicalPlan::Projection(list) = plan else { return Ok(None) };
+    let branches = if list.input.all_out_ref_exprs().is_empty() { BranchRows::None } else { BranchRows::All };
+    let Some(rows) = KeyedRows::of(&list.input, branches)? else { return Ok(None) };
+    if branches == BranchRows::None && !plan.exists(|node| Ok(node.expressions().iter().any(has_subquery)))? {
+        return Ok(None);
+    }
+    let rows = rows.sorted(None);
+    let rows = KeyedRows { plan: LogicalPlanBuilder::from(rows.plan).limit(skip, fetch)?.build()?, ..rows };
+    if list.expr.iter().any(has_subquery) {
+        return Ok(Some(rows.below(plan)?.sorted(None).plan));
+    }
+    projected(rows.plan, list.expr.clone()).map(Some)
 }
 
 pub(super) fn sorted(plan: LogicalPlan, order: Vec<SortExpr>) -> LogicalPlan {

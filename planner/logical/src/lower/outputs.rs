@@ -55,6 +55,7 @@ impl Lowering<'_> {
             let own = columns.drain(..relation.columns.len()).chain([Value::constant(true)]);
             frame.relations.insert(index, own.collect());
         }
+        frame.is_in_target = !purpose.columns.is_empty();
         let values = self.in_frame(frame, |lowering| lowering.values(&query.targets))?;
         self.leaving(values, query, purpose)
     }

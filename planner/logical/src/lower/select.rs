@@ -29,6 +29,7 @@ impl Lowering<'_> {
         self.in_frame(Frame::default(), |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
+            lowering.frame().is_in_target = true;
             let (rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;
             Ok((Rows { plan: with_ctes(rows.plan, ctes)?, ..rows }, order))
         })
@@ -38,7 +39,8 @@ impl Lowering<'_> {
     fn before_targets(&mut self, query: &Query) -> Result<Rows> {
         let terms: Vec<_> = query.condition.iter().flat_map(tree::Expr::terms).collect();
         let mut plan = query.from.as_ref().map_or_else(|| Ok(one_row()), |from| self.from(query, from, &terms))?;
-        let terms = self.values(after_from(query, terms))?;
+        let terms =
+            after_from(query, terms).into_iter().map(|term| self.ordered_value(term)).collect::<Result<Vec<_>>>()?;
         if !terms.is_empty() {
             plan = filtered(plan, joined(terms.into_iter().map(|term| term.expr).collect(), Operator::And))?;
         }
@@ -69,6 +71,9 @@ impl Lowering<'_> {
         values.truncate(query.names.len());
         if postponed(query) && query.sets.is_empty() {
             plan = self.sort_after_subqueries(plan, &mut values, &order)?;
+        }
+        if postponed(query) {
+            plan = self.order_effects(plan, query, &mut values)?;
         }
         let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
         if keeps_keys {
@@ -114,8 +119,9 @@ impl Lowering<'_> {
         keeps_keys: bool,
     ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
         let plan = self.expand_sets(plan, query, &query.targets)?;
-        let values =
+        let mut values =
             (0..query.targets.len()).map(|position| self.target(query, position, keys)).collect::<Result<Vec<_>>>()?;
+        let plan = self.order_effects(plan, query, &mut values)?;
         let labels = query.names.iter().map(String::as_str).chain(std::iter::repeat("key"));
         let rows = match &query.distinct {
             Some(Distinct::On(on)) => self.distinct_on(plan, values, query, on)?,

@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Subquery};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Operator, Subquery, binary_expr, lit};
 use meridian_planner_binder::registry::{Comparison, Implementation};
 use meridian_planner_binder::tree::{self, Call, Query, Sublink};
 use meridian_planner_binder::types::Type;
@@ -57,12 +57,21 @@ impl Lowering<'_> {
     ) -> Result<Value> {
         let Rows { plan, columns } = self.apart(|lowering| lowering.query(query))?;
         let usage = if comparison.orders() { Use::Order } else { Use::Equality };
+        let is_membership = matches!((comparison, is_all), (Comparison::Eq, false) | (Comparison::NotEq, true));
+        // DataFusion would compare rows as structs, in which NULL is a value. So the subquery compares their fields.
+        let by_fields = values.len() > 1 && !is_membership;
         let (mut outer, mut inner) = (Vec::new(), Vec::new());
         for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
-            let sides = vec![self.value(value)?, self.cast(column, target.into(), Typed::plain(&value.of))?];
+            let left = if by_fields { self.apart(|lowering| lowering.value(value))? } else { self.value(value)? };
+            let sides = vec![left, self.cast(column, target.into(), Typed::plain(&value.of))?];
             let [left, right] = pair(self.keys(sides, &value.of, usage)?)?;
             outer.push(left.expr);
             inner.push(("key", right));
+        }
+        if by_fields {
+            let holds = compare_fields(outer, inner.into_iter().map(|(_, key)| key.expr).collect(), comparison);
+            let answers = subquery(self.project(plan, vec![("holds", Value::flag(holds))])?.plan);
+            return Ok(Value::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
         }
         let rows = subquery(self.project(plan, inner)?.plan);
         let value = Box::new(if outer.len() == 1 { outer.remove(0) } else { r#struct().call(outer) });
@@ -109,6 +118,22 @@ impl Lowering<'_> {
         };
         Ok(Value::flag(quantified(value.expr, comparison, is_all, array.expr)))
     }
+}
+
+/// Compares two rows. In an order, the first pair of fields that is unequal or has a NULL decides.
+fn compare_fields(left: Vec<Expr>, right: Vec<Expr>, comparison: Comparison) -> Expr {
+    let mut pairs = left.into_iter().zip(right).rev();
+    let last =
+        pairs.next().map_or_else(|| lit(true), |(left, right)| binary_expr(left, operator_of(comparison), right));
+    pairs.fold(last, |rest, (left, right)| {
+        let strictly = match comparison {
+            Comparison::Eq => return left.eq(right).and(rest),
+            Comparison::NotEq => return left.not_eq(right).or(rest),
+            Comparison::Lt | Comparison::LtEq => Operator::Lt,
+            Comparison::Gt | Comparison::GtEq => Operator::Gt,
+        };
+        binary_expr(left.clone(), strictly, right.clone()).or(left.eq(right).and(rest))
+    })
 }
 
 pub(super) fn subquery(plan: LogicalPlan) -> Subquery {

@@ -13,17 +13,18 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Special;
 use meridian_planner_binder::tree::{self, FrameBound, FrameUnits, Query};
 use meridian_planner_binder::types::Type;
-use meridian_proto::sqlstate::{
-    INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION, INVALID_PRECEDING_OR_FOLLOWING_SIZE, NULL_VALUE_NOT_ALLOWED,
-};
+use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
 use super::aggregates::{Clauses, Over, Sink};
 use super::keys::Use;
 use super::numbers::as_decimals;
 use super::{Lowering, Result, Value, lost};
+use crate::functions::frame_offsets::checked_offset;
 use crate::functions::frames::OfFrame;
 use crate::functions::shift::shift;
+use crate::functions::tiles::computed_ntile;
+use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::keep_order;
 
 /// DataFusion's kernels that pick a row of the frame, and ours for a frame with an exclusion.
@@ -65,12 +66,22 @@ impl Lowering<'_> {
             // An offset is added to the value itself, so that cannot become a key.
             order.push(self.sort(key, if is_measured { &Type::Unknown } else { of }, sorted)?);
         }
+        let computed_offsets = if offsets.iter().any(is_computed) { offsets.clone() } else { Vec::new() };
+        for offset in offsets.iter_mut().take(computed_offsets.len()) {
+            *offset = Value::constant(ScalarValue::new_zero(&offset.data_type)?);
+        }
         let frame = match &window.frame {
             // Without an order all rows are peers.
             Some(frame) if frame.units != FrameUnits::Range || !order.is_empty() => self.frame_of(frame, offsets)?,
             _ => WindowFrame::new((!order.is_empty()).then_some(false)),
         };
-        Ok(Over { partition, order, frame, exclusion: window.frame.as_ref().and_then(|frame| frame.exclusion) })
+        Ok(Over {
+            partition,
+            order,
+            frame,
+            computed_offsets,
+            exclusion: window.frame.as_ref().and_then(|frame| frame.exclusion),
+        })
     }
 
     /// A sort key and its offsets in the types that DataFusion adds.
@@ -97,10 +108,15 @@ impl Lowering<'_> {
     }
 
     fn frame_of(&mut self, frame: &tree::Frame, offsets: Vec<Value>) -> Result<WindowFrame> {
+        let units = match frame.units {
+            FrameUnits::Rows => WindowFrameUnits::Rows,
+            FrameUnits::Range => WindowFrameUnits::Range,
+            FrameUnits::Groups => WindowFrameUnits::Groups,
+        };
         let mut offsets = offsets.into_iter();
         let mut bound = |bound: &FrameBound, side: &str| -> Result<WindowFrameBound> {
             let offset = match bound.offset().and_then(|_| offsets.next()) {
-                Some(offset) => self.offset(offset, frame.units, side)?,
+                Some(offset) => self.offset(offset, units, side)?,
                 None => ScalarValue::UInt64(None),
             };
             Ok(match bound {
@@ -109,42 +125,16 @@ impl Lowering<'_> {
                 FrameBound::Following(_) => WindowFrameBound::Following(offset),
             })
         };
-        let units = match frame.units {
-            FrameUnits::Rows => WindowFrameUnits::Rows,
-            FrameUnits::Range => WindowFrameUnits::Range,
-            FrameUnits::Groups => WindowFrameUnits::Groups,
-        };
         Ok(WindowFrame::new_bounds(units, bound(&frame.start, "starting")?, bound(&frame.end, "ending")?))
     }
 
-    fn offset(&mut self, offset: Value, units: FrameUnits, side: &str) -> Result<ScalarValue> {
+    fn offset(&mut self, offset: Value, units: WindowFrameUnits, side: &str) -> Result<ScalarValue> {
         let offset = self.folded(offset);
         let value =
             offset.literal().ok_or_else(|| SqlError::unsupported("the offset of a frame must be a constant"))?;
         let zero = ScalarValue::new_zero(&offset.data_type)?;
         let value = if self.statement.is_described { &zero } else { value };
-        let length = |value: &ScalarValue| match value {
-            ScalarValue::IntervalMonthDayNano(Some(of)) => {
-                let days = i128::from(of.months) * 30 + i128::from(of.days);
-                ScalarValue::Decimal128(
-                    Some(days * 86_400_000_000_000 + i128::from(of.nanoseconds)),
-                    NUMERIC_DIGITS_MAX,
-                    0,
-                )
-            }
-            other => other.clone(),
-        };
-        let refused = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
-        let is_nan = matches!(value, ScalarValue::Float64(Some(offset)) if offset.is_nan());
-        match (units, is_nan || length(value) < length(&zero)) {
-            _ if value.is_null() => {
-                Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("frame {side} offset must not be null")))
-            }
-            (FrameUnits::Range, true) => refused("invalid preceding or following size in window function".to_owned()),
-            (FrameUnits::Range, false) => Ok(value.clone()),
-            (_, true) => refused(format!("frame {side} offset must not be negative")),
-            (_, false) => Ok(value.cast_to(&DataType::UInt64)?),
-        }
+        checked_offset(value, units, side)
     }
 
     /// `lag`, `lead` and `nth_value`. DataFusion takes only constants for their other arguments.
@@ -200,9 +190,13 @@ impl Lowering<'_> {
         mut values: Vec<Value>,
         clauses: &Clauses,
     ) -> Result<Value> {
-        let is_excluding = clauses.over.as_ref().is_some_and(|over| over.exclusion.is_some());
+        if name == "ntile" && values.iter().any(is_computed) {
+            let count = values.remove(0).arrow_cast(&DataType::Int32);
+            return self.window_call(sink, computed_ntile(), vec![count], clauses);
+        }
+        let has_own_frames = clauses.over.as_ref().is_some_and(Over::has_own_frames);
         // The other kernels ignore their frames.
-        if let Some((_, of)) = OF_FRAMES.into_iter().find(|(kernel, _)| is_excluding && *kernel == name) {
+        if let Some((_, of)) = OF_FRAMES.into_iter().find(|(kernel, _)| has_own_frames && *kernel == name) {
             values.resize(2, Value::constant(1_i64));
             let data_type = values[0].data_type.clone();
             return Ok(self.add_framed(sink, of, values, data_type, clauses));
@@ -226,4 +220,8 @@ impl Lowering<'_> {
 
 pub(super) fn windowed(plan: LogicalPlan, sink: Sink) -> Result<LogicalPlan> {
     Ok(keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)?)
+}
+
+fn is_computed(value: &Value) -> bool {
+    has_subquery(&value.expr) || value.expr.contains_outer() || value.expr.any_column_refs()
 }

@@ -7,12 +7,14 @@
 //! A subquery for the nearest row in time becomes an as-of join instead (`nearest`).
 
 mod scope;
+mod early_filters;
 mod outer_rows;
 mod as_of;
 mod nearest;
 mod plain;
 mod push;
 mod results;
+mod branches;
 
 use std::sync::Arc;
 
@@ -21,19 +23,22 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecu
 use datafusion::common::{Column, DFSchema, ExprSchema, JoinConstraint, JoinType, NullEquality, Result, ScalarValue};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
-use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection};
+use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
+use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, lit, when};
 use datafusion::optimizer::{AnalyzerRule, ApplyOrder, OptimizerConfig, OptimizerRule};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
 pub(crate) use self::as_of::{AsOfJoin, filter_outer_rows};
-use self::nearest::{beside_columns, join_nearest};
+use self::branches::{BranchPlanner, has_conditional_subquery};
+use self::early_filters::{filter_early, has_partial_subquery};
+use self::nearest::{as_columns, beside_columns, join_nearest};
 use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
 use self::results::Results;
 pub(crate) use self::scope::has_subquery;
 use self::scope::{OuterColumn, as_outer, outer_columns, subquery_of};
+use super::partial_functions::{has_partial, is_partial};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
 #[derive(Debug)]
@@ -50,7 +55,7 @@ impl AnalyzerRule for Decorrelate {
         if !may_change(&plan)? {
             return Ok(plan);
         }
-        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }.plan(plan)?;
+        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }.plan(filter_early(plan)?)?;
         plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
     }
 }
@@ -121,6 +126,18 @@ impl Walk {
         })?;
         match plan {
             plan if !has_any => Ok(plan),
+            LogicalPlan::Filter(filter)
+                if split_conjunction(&filter.predicate).into_iter().any(has_conditional_subquery) =>
+            {
+                let (late, early): (Vec<_>, Vec<_>) =
+                    split_conjunction_owned(filter.predicate).into_iter().partition(has_conditional_subquery);
+                self.branches(filtered(filtered(Arc::unwrap_or_clone(filter.input), early)?, late)?)
+            }
+            LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)
+                if plan.expressions().iter().any(has_conditional_subquery) =>
+            {
+                self.branches(plan)
+            }
             plan if is_nested => self.lift(plan, |expr| operand_of(expr).is_some_and(has_subquery)),
             LogicalPlan::Filter(filter) => self.filter(filter),
             LogicalPlan::Projection(projection) => self.projection(projection),
@@ -131,18 +148,22 @@ impl Walk {
         }
     }
 
+    /// Replaces all subqueries of an operator with one input, of which some run only under a condition.
+    fn branches(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        let schema = Arc::clone(plan.schema());
+        let mut planner = BranchPlanner::new(plan.inputs()[0].clone(), &self.names, self.has_as_of_joins);
+        let plan = with_exprs(plan, &mut |expr| planner.replace(expr))?;
+        let plan = plan.map_children(|_| Ok(Transformed::yes(std::mem::take(&mut planner.input))))?;
+        select(plan.data.recompute_schema()?, &schema)
+    }
+
     /// Moves subqueries into a projection below the operator. Where `goes_inside` is true for an expression, the
     /// expression itself stays, and only the subqueries of its operands move.
     fn lift(&self, plan: LogicalPlan, goes_inside: impl Fn(&Expr) -> bool) -> Result<LogicalPlan> {
         let schema = Arc::clone(plan.schema());
         let mut lifted = Vec::new();
-        let names = NamePreserver::new(&plan);
-        let plan = plan.map_exprs(|expr| {
-            let name = names.save(&expr);
-            let expr = self.take_subqueries(expr, &goes_inside, &mut lifted)?;
-            Ok(Transformed::yes(name.restore(expr)))
-        })?;
-        let plan = plan.data.map_children(|input| beside_columns(input, lifted.clone()).map(Transformed::yes))?;
+        let plan = with_exprs(plan, &mut |expr| self.take_subqueries(expr, &goes_inside, &mut lifted))?;
+        let plan = plan.map_children(|input| beside_columns(input, lifted.clone()).map(Transformed::yes))?;
         select(plan.data.recompute_schema()?, &schema)
     }
 
@@ -180,6 +201,7 @@ impl Walk {
         // Simple conditions come first, so that subqueries are not evaluated for rows that those drop.
         let input = filtered(Arc::unwrap_or_clone(filter.input), simple)?;
         let rows = OuterRows::new(input, &columns_of_all(&ours, &schema)?, &self.names)?;
+        let rows = rows.copied_if(ours.iter().any(has_partial_subquery))?;
         let mut results = Results::new(&rows, self.has_as_of_joins);
         for term in ours {
             others.push(results.condition(term)?);
@@ -198,6 +220,7 @@ impl Walk {
         }
         let columns = columns_of_all(&projection.expr, projection.input.schema())?;
         let rows = OuterRows::new(Arc::unwrap_or_clone(projection.input), &columns, &self.names)?;
+        let rows = rows.copied_if(projection.expr.iter().any(has_partial_subquery))?;
         let mut results = Results::new(&rows, self.has_as_of_joins);
         let exprs = projection.expr.into_iter().map(|expr| results.value(expr)).collect::<Result<Vec<_>>>()?;
         let columns = named(exprs, &projection.schema).collect::<Vec<_>>();
@@ -210,8 +233,11 @@ impl Walk {
             return self.join_with_subqueries(join);
         }
         let columns = outer_columns(&join.right)?;
-        if columns.is_empty() || is_plain(&join.right, Conditions::Any)? {
+        if columns.is_empty() {
             return Ok(LogicalPlan::Join(join));
+        }
+        if is_plain(&join.right, Conditions::Any)? {
+            return Ok(self.select_after_join(&join)?.unwrap_or(LogicalPlan::Join(join)));
         }
         if let Some(plan) = self.as_of_join(&join)? {
             return Ok(plan);
@@ -219,13 +245,47 @@ impl Walk {
         // LATERAL: the right side is a subquery that returns rows.
         let schema = Arc::clone(&join.schema);
         let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, &self.names)?;
+        let rows = rows.copied_if(has_partial(&join.right))?;
         let domain = Domain::new(&rows, &join.right)?;
         let pushed = domain.push(&join.right)?;
         let equal = join.on.into_iter().map(|(left, right)| left.eq(right));
-        let conditions = domain.matches(&domain.outer_keys(), &pushed.keys).into_iter().chain(equal).chain(join.filter);
+        let conditions = domain.matches_rows(&domain.outer_keys(), &pushed).into_iter().chain(equal).chain(join.filter);
         let joined = LogicalPlanBuilder::from(rows.scan()).join_on(pushed.plan, join.join_type, conditions)?.build()?;
         let plan = select(joined, &schema)?;
         rows.finish(plan)
+    }
+
+    /// A plain LATERAL join whose select list has a partial function, with that list above the join; else `None`.
+    fn select_after_join(&self, join: &Join) -> Result<Option<LogicalPlan>> {
+        let mut side = join.right.as_ref();
+        while matches!(side, LogicalPlan::SubqueryAlias(_) | LogicalPlan::Subquery(_)) {
+            side = side.inputs()[0];
+        }
+        let LogicalPlan::Projection(list) = side else { return Ok(None) };
+        let LogicalPlan::Filter(filter) = list.input.as_ref() else { return Ok(None) };
+        let terms: Vec<Expr> = join.filter.iter().filter(|term| **term != lit(true)).cloned().collect();
+        let is_outer = join.join_type == JoinType::Left && terms.is_empty();
+        let fits = (is_outer || join.join_type == JoinType::Inner)
+            && join.on.is_empty()
+            && list.expr.iter().any(is_partial)
+            && outer_columns(&filter.input)?.is_empty()
+            && outer_columns(side)?.iter().all(|(column, _)| join.left.schema().has_column(column));
+        if !fits {
+            return Ok(None);
+        }
+        let mut rows = LogicalPlan::clone(&filter.input);
+        let mut values: Vec<Expr> = list.expr.iter().cloned().map(Expr::unalias).collect();
+        if is_outer {
+            let mark = self.names.next("row");
+            rows = beside_columns(rows, vec![lit(true).alias(&mark)])?;
+            let is_matched = Expr::Column(Column::new_unqualified(mark));
+            values = values.into_iter().map(|value| when(is_matched.clone(), value).end()).collect::<Result<_>>()?;
+        }
+        let condition = Some(as_columns(filter.predicate.clone())?);
+        let joined = rejoined(LogicalPlan::clone(&join.left), rows, Vec::new(), condition, join.join_type)?;
+        let columns = join.left.schema().columns().into_iter().map(Expr::Column).chain(values).collect();
+        let columns = named(columns, &join.schema).collect::<Vec<_>>();
+        filtered(LogicalPlanBuilder::from(joined).project(columns)?.build()?, terms).map(Some)
     }
 
     /// A LATERAL join with the nearest row in time; `None` for any other.
@@ -306,6 +366,20 @@ impl Walk {
         let joined =
             LogicalPlanBuilder::from(left.read()).join_on(partners, join_type, [same(left_number, of_left)])?;
         right.finish(left.finish(select(joined.build()?, schema)?)?)
+    }
+}
+
+/// Changes an operator's expressions, which keep their names. They may read columns that its input does not have yet.
+fn with_exprs(plan: LogicalPlan, change: &mut dyn FnMut(Expr) -> Result<Expr>) -> Result<LogicalPlan> {
+    let names = NamePreserver::new(&plan);
+    let mut change = |expr: Expr| -> Result<Expr> { Ok(names.save(&expr).restore(change(expr)?)) };
+    match plan {
+        // DataFusion's walk would derive a projection's schema at once.
+        LogicalPlan::Projection(mut projection) => {
+            projection.expr = projection.expr.into_iter().map(change).collect::<Result<_>>()?;
+            Ok(LogicalPlan::Projection(projection))
+        }
+        plan => plan.map_exprs(|expr| change(expr).map(Transformed::yes)).data(),
     }
 }
 

@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
-use datafusion::physical_expr::expressions::{Column, Literal};
+use datafusion::common::Result;
+use datafusion::physical_expr::expressions::{CaseExpr, Column, Literal};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::NestedLoopJoinExec;
 use datafusion::physical_plan::projection::ProjectionExec;
+use meridian_fragment::TreeWalk;
 
 /// Whether a rule has moved a computation below a filter.
 pub(crate) fn computes_earlier(before: &Arc<dyn ExecutionPlan>, after: &Arc<dyn ExecutionPlan>) -> bool {
@@ -33,4 +36,13 @@ fn sort_keys_of_joins(plan: &Arc<dyn ExecutionPlan>) -> usize {
     let is_serial_join = inputs.len() == 2 && properties.output_partitioning().partition_count() == 1;
     let own = properties.output_ordering().filter(|_| is_serial_join).map_or(0, |order| order.len());
     own + meridian_planner_binder::deeper(|| inputs.into_iter().map(sort_keys_of_joins).sum::<usize>())
+}
+
+/// Whether the condition of a nested loop has a CASE. DataFusion would compute the parts of its branches that read one
+/// side in advance, for all rows of that side.
+pub(crate) fn has_guarded_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+    plan.exists(|node| match node.downcast_ref::<NestedLoopJoinExec>().and_then(NestedLoopJoinExec::filter) {
+        Some(filter) => filter.expression().exists(|part| Ok(part.is::<CaseExpr>())),
+        None => Ok(false),
+    })
 }

@@ -6,7 +6,9 @@ use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::common_subexpr_eliminate::CommonSubexprEliminate;
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
+use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
 use datafusion::optimizer::eliminate_join::EliminateJoin;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
@@ -16,7 +18,8 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_fragment::PlanWalk;
+use datafusion::physical_plan::projection::remove_unnecessary_projections;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 
@@ -24,9 +27,10 @@ use super::bare_columns::BareColumns;
 use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
-use super::late_projections::{computes_earlier, hides_join_order};
+use super::late_projections::{computes_earlier, has_guarded_join, hides_join_order};
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
+use super::twin_timestamps::UnlessTwins;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -34,7 +38,9 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 pub type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
-    let ours: [Rule; 4] = [
+    let ours: [Rule; 6] = [
+        Arc::new(UnlessTwins(Arc::new(CommonSubexprEliminate::new()))),
+        Arc::new(UnlessTwins(Arc::new(EliminateDuplicatedExpr::new()))),
         Arc::new(JoinElimination::default()),
         Arc::new(LimitPushDown::default()),
         Arc::new(FilterPushDown::default()),
@@ -122,7 +128,11 @@ impl Checked<PhysicalRule> {
         if rule.is::<FilterPushdown>() && multiplies_conditions(plan.as_ref()) {
             return Ok(plan);
         }
-        let optimized = optimize(Arc::clone(&plan))?;
+        let optimized = if rule.is::<ProjectionPushdown>() && has_guarded_join(&plan)? {
+            Arc::clone(&plan).transform_down(remove_unnecessary_projections)?.data
+        } else {
+            optimize(Arc::clone(&plan))?
+        };
         let is_too_early = || computes_earlier(&plan, &optimized) || hides_join_order(&plan, &optimized);
         Ok(if rule.is::<ProjectionPushdown>() && is_too_early() { plan } else { optimized })
     }

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{
-    Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCtePlan,
+    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCtePlan,
+    Window, WindowFunctionDefinition,
 };
 use meridian_fragment::TreeWalk;
 
 use super::barrier::SecurityBarrier;
+use super::inherited_order::{BranchRows, KeyedRows, is_union};
 
 /// A limit that no input reaches.
 const ALL_ROWS: usize = i64::MAX as usize;
@@ -21,7 +23,54 @@ pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlan::Window(window) => window.window_expr.iter().any(shows_order),
         _ => false,
     };
-    if is_ordered { plan.map_children(limit_sort).data() } else { Ok(plan) }
+    if !is_ordered {
+        return Ok(plan);
+    }
+    // A correlated plan becomes a join, which keeps no order.
+    let is_correlated = !plan.all_out_ref_exprs().is_empty();
+    let explicit = match &plan {
+        LogicalPlan::Aggregate(aggregate) if is_correlated || is_union(&aggregate.input) => {
+            ordered_aggregate(aggregate)?
+        }
+        LogicalPlan::Window(window) if is_correlated => ordered_window(window)?,
+        _ => None,
+    };
+    explicit.map_or_else(|| plan.map_children(limit_sort).data(), Ok)
+}
+
+/// The aggregate with the order of its input as the ORDER BY of its calls. DataFusion sorts for only one order.
+fn ordered_aggregate(aggregate: &Aggregate) -> Result<Option<LogicalPlan>> {
+    let Some(rows) = KeyedRows::of(&aggregate.input, BranchRows::All)? else { return Ok(None) };
+    let mut calls = aggregate.aggr_expr.clone();
+    for item in &mut calls {
+        let Expr::AggregateFunction(mut call) = item.clone().unalias() else { continue };
+        if !call.params.order_by.is_empty() {
+            return Ok(None);
+        }
+        if shows_order(item) && !call.params.distinct {
+            call.params.order_by.clone_from(&rows.order);
+            let name = item.schema_name().to_string();
+            *item = Expr::AggregateFunction(call).alias(name);
+        }
+    }
+    Ok(Some(LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), aggregate.group_expr.clone(), calls)?)))
+}
+
+/// The window with the order of its input as its ORDER BY, unless a function asks which rows are peers.
+fn ordered_window(window: &Window) -> Result<Option<LogicalPlan>> {
+    const BY_POSITION: [&str; 7] = ["row_number", "lag", "lead", "ntile", "first_value", "last_value", "nth_value"];
+    let Some(rows) = KeyedRows::of(&window.input, BranchRows::All)? else { return Ok(None) };
+    let mut calls = Vec::with_capacity(window.window_expr.len());
+    for item in &window.window_expr {
+        let Expr::WindowFunction(mut call) = item.clone().unalias() else { return Ok(None) };
+        let is_aggregate = matches!(call.fun, WindowFunctionDefinition::AggregateUDF(_));
+        if !(shows_order(item) && (is_aggregate || BY_POSITION.contains(&call.fun.name()))) {
+            return Ok(None);
+        }
+        call.params.order_by.clone_from(&rows.order);
+        calls.push(Expr::WindowFunction(call).alias(item.schema_name().to_string()));
+    }
+    Ok(Some(LogicalPlan::Window(Window::try_new(calls, Arc::new(rows.plan))?)))
 }
 
 /// Keeps the sort at the top of a plan, whatever comes to read its rows.

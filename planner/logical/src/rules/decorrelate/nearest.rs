@@ -158,7 +158,7 @@ impl Terms {
 
 /// An expression over the output of a projection, as one over its input. `None` if it would compute with computed
 /// columns: over many projections it could grow without bounds.
-fn below(expr: &Expr, schema: &DFSchema, exprs: &[Expr]) -> Result<Option<Expr>> {
+pub(super) fn below(expr: &Expr, schema: &DFSchema, exprs: &[Expr]) -> Result<Option<Expr>> {
     let mut has_grown = false;
     let replaced = expr.clone().transform_up(|part| {
         let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
@@ -174,7 +174,7 @@ fn is_pure(expr: &Expr) -> bool {
 }
 
 /// The expression with its outer columns as plain ones.
-fn as_columns(expr: Expr) -> Result<Expr> {
+pub(super) fn as_columns(expr: Expr) -> Result<Expr> {
     let plain = expr.transform_up(|part| match part {
         Expr::OuterReferenceColumn(_, column) => Ok(Transformed::yes(Expr::Column(column))),
         part => Ok(Transformed::no(part)),

@@ -10,13 +10,13 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
-    MaterializedCteScan, WindowFrame,
+    Expr, ExprFunctionExt, Filter, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId,
+    MaterializedCtePlan, MaterializedCteScan, TableType, WindowFrame,
 };
-use meridian_fragment::PlanWalk;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_proto::SqlType;
 
-use super::scope::OuterColumn;
+use super::scope::{OuterColumn, has_subquery};
 
 /// Generates a unique name for each column that the rule adds.
 #[derive(Debug, Default)]
@@ -37,6 +37,10 @@ pub(super) struct OuterRows<'a> {
     number: Option<Column>,
     /// Number of times that subqueries read the rows.
     reads: Cell<usize>,
+    /// Whether each reader computes the rows anew.
+    is_copied: bool,
+    /// Condition for the rows that need the subqueries' results.
+    guard: Option<Expr>,
 }
 
 const NAME: &str = "outer rows";
@@ -47,7 +51,15 @@ impl<'a> OuterRows<'a> {
         if !columns.iter().all(|(_, field)| is_told_apart(SqlType::of_field(field), field.data_type())) {
             return Ok(Self::numbered(body, names)?.0);
         }
-        Ok(Self { names, id: MaterializedCteId::next(), body, number: None, reads: Cell::new(0) })
+        Ok(Self {
+            names,
+            id: MaterializedCteId::next(),
+            body,
+            number: None,
+            reads: Cell::new(0),
+            is_copied: false,
+            guard: None,
+        })
     }
 
     /// Numbers the rows, and returns the column with the numbers, too.
@@ -57,7 +69,27 @@ impl<'a> OuterRows<'a> {
         let body = LogicalPlanBuilder::from(body).window([number.alias(&name)])?.build()?;
         let number = Column::new_unqualified(name);
         let id = MaterializedCteId::next();
-        Ok((Self { names, id, body, number: Some(number.clone()), reads: Cell::new(0) }, number))
+        Ok((
+            Self { names, id, body, number: Some(number.clone()), reads: Cell::new(0), is_copied: false, guard: None },
+            number,
+        ))
+    }
+
+    /// Lets each reader scan for itself, if all get the same rows. The query's own operators can then run on shards.
+    pub(super) fn copied_if(self, is_wanted: bool) -> Result<Self> {
+        let may_vary = |node: &LogicalPlan| match node {
+            LogicalPlan::TableScan(scan) => scan.source.table_type() != TableType::Base,
+            LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::Join(_) => {
+                node.expressions().iter().any(|expr| expr.is_volatile() || has_subquery(expr))
+            }
+            LogicalPlan::SubqueryAlias(_) | LogicalPlan::EmptyRelation(_) => false,
+            _ => true,
+        };
+        Ok(Self { is_copied: is_wanted && !self.body.exists(|node| Ok(may_vary(node)))?, ..self })
+    }
+
+    pub(super) fn with_guard(self, guard: Expr) -> Self {
+        Self { guard: Some(guard), ..self }
     }
 
     /// Plan by which the query itself reads the rows.
@@ -73,12 +105,16 @@ impl<'a> OuterRows<'a> {
     /// Plan by which a subquery reads the rows.
     pub(super) fn read(&self) -> LogicalPlan {
         self.reads.set(self.reads.get() + 1);
-        self.scan()
+        let rows = if self.is_copied { self.body.clone() } else { self.scan() };
+        match &self.guard {
+            Some(guard) => LogicalPlan::Filter(Filter::new(guard.clone(), Arc::new(rows))),
+            None => rows,
+        }
     }
 
     /// Adds the computation of the rows to a plan that reads them.
     pub(super) fn finish(self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        if self.reads.get() > 0 {
+        if self.reads.get() > 0 && !self.is_copied {
             // DataFusion adds columns to a LATERAL join when it converts that, and the scans read by position.
             let columns: Vec<Expr> = self.body.schema().columns().into_iter().map(Expr::Column).collect();
             let body = LogicalPlanBuilder::from(self.body).project(columns)?.build()?;

@@ -8,6 +8,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projecti
 use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::scope::{has_subquery, outer_columns, subquery_of};
+use crate::rules::partial_functions::{is_partial, is_partial_node};
 
 /// Whether an expression's own subquery can be left to DataFusion. True for expressions without a subquery.
 pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
@@ -20,10 +21,29 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
         return Ok(!matches!(expr, Expr::InSubquery(found) if has_constant(&found.expr)));
     }
     match expr {
+        // PostgreSQL also makes a join of EXISTS, and checks its conditions for all rows.
+        Expr::ScalarSubquery(_) | Expr::InSubquery(_) if needs_outer_keys(&subquery.subquery)? => Ok(false),
         Expr::ScalarSubquery(_) => is_plain_aggregate(&subquery.subquery),
         Expr::Exists(_) | Expr::InSubquery(_) => is_plain(&subquery.subquery, Conditions::Any),
         _ => Ok(false),
     }
+}
+
+/// Whether a subquery has a partial function that must see only the rows that outer rows ask for.
+pub(super) fn needs_outer_keys(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| match node {
+        LogicalPlan::Filter(filter) => Ok(!split_partial(&filter.predicate).0.is_empty()),
+        _ => Ok(is_partial_node(node) && !outer_columns(node)?.is_empty()),
+    })
+}
+
+/// The partial terms of a condition that wait for its equations with outer columns, and the other terms.
+pub(super) fn split_partial(condition: &Expr) -> (Vec<&Expr>, Vec<&Expr>) {
+    let is_key =
+        |term: &Expr| matches!(term, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. })) && term.contains_outer();
+    let terms = split_conjunction(condition);
+    let has_key = terms.iter().copied().any(is_key);
+    terms.into_iter().partition(|term| has_key && !is_key(term) && is_partial(term))
 }
 
 /// Whether a plan has, or may get from a subquery of ours, an aggregate beside one without GROUP BY. DataFusion makes

@@ -8,10 +8,11 @@ mod gaps;
 mod join;
 mod recursive;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Column, DFSchema, DataFusionError, Result, TableReference};
+use datafusion::common::{Column, DFSchema, DataFusionError, JoinType, Result, TableReference};
 use datafusion::logical_expr::expr::Alias;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
@@ -23,7 +24,10 @@ use meridian_planner_base::errors::external;
 
 use self::recursive::WorkTable;
 use super::outer_rows::OuterRows;
+use super::plain::{needs_outer_keys, split_partial};
 use super::scope::{OuterColumn, Replacer, has_subquery, outer_columns};
+use crate::rules::barrier::SecurityBarrier;
+use crate::rules::partial_functions::is_partial;
 
 /// A rewritten plan. Its output has the columns of the subquery, followed by the keys.
 pub(super) struct Pushed {
@@ -37,11 +41,21 @@ pub(super) struct Domain<'a> {
     columns: Vec<OuterColumn>,
     /// Set within the recursive term of WITH RECURSIVE.
     work_table: Option<WorkTable>,
+    /// Whether the subquery has partial functions.
+    is_partial: bool,
+    /// Whether rows have got keys from their own columns, which no outer row may have.
+    has_inner_keys: Cell<bool>,
 }
 
 impl<'a> Domain<'a> {
     pub(super) fn new(rows: &'a OuterRows<'a>, subquery: &LogicalPlan) -> Result<Self> {
-        Ok(Self { rows, columns: outer_columns(subquery)?, work_table: None })
+        Ok(Self {
+            rows,
+            columns: outer_columns(subquery)?,
+            work_table: None,
+            is_partial: needs_outer_keys(subquery)?,
+            has_inner_keys: Cell::new(false),
+        })
     }
 
     /// The columns of the outer rows that correspond to the keys.
@@ -63,6 +77,15 @@ impl<'a> Domain<'a> {
             Expr::BinaryExpr(BinaryExpr::new(Box::new(left), Operator::IsNotDistinctFrom, Box::new(right)))
         };
         left.iter().zip(right).take(compared).map(same).collect()
+    }
+
+    /// Like [`Self::matches`], with plain equations where possible. Only those let a join's keys prune its scans.
+    pub(super) fn matches_rows(&self, outer: &[Column], rows: &Pushed) -> Vec<Expr> {
+        if self.is_partial && self.rows.number().is_none() && rows.keys.iter().all(|key| is_never_null(key, &rows.plan))
+        {
+            return key_columns(outer).zip(key_columns(&rows.keys)).map(|(outer, inner)| outer.eq(inner)).collect();
+        }
+        self.matches(outer, &rows.keys)
     }
 
     /// The keys of all outer rows, without duplicates.
@@ -116,7 +139,7 @@ impl<'a> Domain<'a> {
         match plan {
             LogicalPlan::Filter(filter) => self.filter(filter),
             LogicalPlan::Projection(projection) => {
-                let Pushed { plan: input, keys } = self.push(&projection.input)?;
+                let Pushed { plan: input, keys } = self.push_for(&projection.input, &projection.expr)?;
                 let exprs = self.all_resolved(&projection.expr, &keys, projection.input.schema())?;
                 select(input, exprs, &projection.schema, keys)
             }
@@ -163,6 +186,30 @@ impl<'a> Domain<'a> {
         }
     }
 
+    /// Like [`Self::push`], for the input of an operator with these expressions.
+    fn push_for<'e>(&self, input: &LogicalPlan, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Pushed> {
+        let pushed = self.push(input)?;
+        match input {
+            _ if !exprs.into_iter().any(is_partial) => Ok(pushed),
+            // These have exactly one row for each set of keys.
+            LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty() => Ok(pushed),
+            LogicalPlan::EmptyRelation(_) => Ok(pushed),
+            _ => self.requested(pushed),
+        }
+    }
+
+    /// Keeps the rows whose keys an outer row has. The barrier lets no partial function move below that test.
+    fn requested(&self, mut rows: Pushed) -> Result<Pushed> {
+        if self.has_inner_keys.get() {
+            let outer = self.keys()?;
+            let columns = columns_of(rows.plan.schema());
+            let matches = self.matches_rows(&outer.keys, &rows);
+            let joined = LogicalPlanBuilder::from(outer.plan).join_on(rows.plan, JoinType::Inner, matches)?;
+            rows.plan = joined.project(columns)?.build()?;
+        }
+        Ok(Pushed { plan: SecurityBarrier::above(rows.plan), ..rows })
+    }
+
     /// Joins all keys to a plan without outer columns, which has the same rows for every set of keys.
     fn beside(&self, plan: &LogicalPlan) -> Result<Pushed> {
         if self.columns.is_empty() {
@@ -179,7 +226,18 @@ impl<'a> Domain<'a> {
     }
 
     fn filter(&self, filter: &Filter) -> Result<Pushed> {
+        let (late, early) = split_partial(&filter.predicate);
+        // A term over a join may be the key of that join.
+        if !matches!(*filter.input, LogicalPlan::Join(_))
+            && let Some(late) = conjunction(late.into_iter().cloned())
+            && let Some(early) = conjunction(early.into_iter().cloned())
+        {
+            let Pushed { plan, keys } = self.requested(self.filter(&Filter::new(early, Arc::clone(&filter.input)))?)?;
+            let late = self.resolved(&late, &keys, filter.input.schema())?;
+            return Ok(Pushed { plan: LogicalPlan::Filter(Filter::try_new(late, Arc::new(plan))?), keys });
+        }
         if let Some(pushed) = self.filter_by_equalities(filter)? {
+            self.has_inner_keys.set(true);
             return Ok(pushed);
         }
         let Pushed { plan: input, keys } = self.push(&filter.input)?;
@@ -243,6 +301,21 @@ impl<'a> Domain<'a> {
         }
         let plan = LogicalPlan::Union(Union::try_new(inputs)?);
         self.with_keys_behind(plan, union.schema.fields().len(), &union.schema)
+    }
+}
+
+/// Whether a filter has removed the NULLs of a key. A key keeps its name for as long as it keeps its values.
+fn is_never_null(key: &Column, mut plan: &LogicalPlan) -> bool {
+    let test = Expr::Column(key.clone()).is_not_null();
+    loop {
+        match plan {
+            LogicalPlan::Filter(filter) if split_conjunction(&filter.predicate).contains(&&test) => return true,
+            LogicalPlan::Join(join) if join.join_type != JoinType::Inner => return false,
+            LogicalPlan::Union(_) | LogicalPlan::RecursiveQuery(_) | LogicalPlan::MaterializedCte(_) => return false,
+            _ => {}
+        }
+        let Some(input) = plan.inputs().into_iter().find(|input| input.schema().has_column(key)) else { return false };
+        plan = input;
     }
 }
 

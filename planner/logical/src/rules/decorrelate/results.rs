@@ -50,29 +50,33 @@ impl<'a> Results<'a> {
             if is_left_to_datafusion(&expr)? {
                 return Ok(Transformed::no(expr));
             }
-            let value = match expr {
-                Expr::ScalarSubquery(subquery) => self.first_value(&subquery.subquery)?,
-                Expr::Exists(Exists { subquery, negated }) => {
-                    let found = self.exists(&subquery.subquery)?;
-                    if negated { !found } else { found }
-                }
-                Expr::InSubquery(InSubquery { expr, subquery, negated }) => {
-                    let equal = self.comparison(&expr, &subquery.subquery, Operator::Eq)?;
-                    let found = self.any(equal, &subquery.subquery)?;
-                    if negated { !found } else { found }
-                }
-                Expr::SetComparison(SetComparison { expr, subquery, op, quantifier }) => {
-                    let compared = self.comparison(&expr, &subquery.subquery, op)?;
-                    match quantifier {
-                        SetQuantifier::Any => self.any(compared, &subquery.subquery)?,
-                        SetQuantifier::All => !self.any(!compared, &subquery.subquery)?,
-                    }
-                }
-                expr => return Ok(Transformed::no(expr)),
-            };
-            Ok(Transformed::new(value, true, TreeNodeRecursion::Jump))
+            Ok(Transformed::new(self.result_of(expr)?, true, TreeNodeRecursion::Jump))
         });
         replaced.data()
+    }
+
+    /// Joins the expression's own subquery, also a plain one.
+    pub(super) fn result_of(&mut self, expr: Expr) -> Result<Expr> {
+        Ok(match expr {
+            Expr::ScalarSubquery(subquery) => self.first_value(&subquery.subquery)?,
+            Expr::Exists(Exists { subquery, negated }) => {
+                let found = self.exists(&subquery.subquery)?;
+                if negated { !found } else { found }
+            }
+            Expr::InSubquery(InSubquery { expr, subquery, negated }) => {
+                let equal = self.comparison(&expr, &subquery.subquery, Operator::Eq)?;
+                let found = self.any(equal, &subquery.subquery)?;
+                if negated { !found } else { found }
+            }
+            Expr::SetComparison(SetComparison { expr, subquery, op, quantifier }) => {
+                let compared = self.comparison(&expr, &subquery.subquery, op)?;
+                match quantifier {
+                    SetQuantifier::Any => self.any(compared, &subquery.subquery)?,
+                    SetQuantifier::All => !self.any(!compared, &subquery.subquery)?,
+                }
+            }
+            expr => expr,
+        })
     }
 
     fn first_value(&mut self, subquery: &LogicalPlan) -> Result<Expr> {
@@ -133,8 +137,8 @@ impl<'a> Results<'a> {
             None => column,
         };
         let columns = columns.enumerate().map(value).collect::<Vec<_>>();
+        let mut conditions = domain.matches_rows(&domain.outer_keys(), &pushed);
         let answers = LogicalPlanBuilder::from(pushed.plan).project(columns)?.build()?;
-        let mut conditions = domain.matches(&domain.outer_keys(), &pushed.keys);
         if conditions.is_empty() {
             conditions.push(lit(true));
         }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr::AggregateFunction;
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit, when};
 use meridian_fragment::TreeWalk;
 
 use super::{Domain, Pushed, columns_of, key_columns, select, unsupported};
+use crate::rules::decorrelate::plain::{Conditions, is_plain};
 
 impl Domain<'_> {
     pub(super) fn aggregate(&self, aggregate: &Aggregate) -> Result<Pushed> {
@@ -16,13 +17,19 @@ impl Domain<'_> {
             return Err(unsupported("an aggregate of outer columns"));
         }
         if aggregate.group_expr.is_empty() {
-            return self.one_row(aggregate);
+            let groups_first = self.is_partial && is_plain(&aggregate.input, Conditions::Equalities)?;
+            return if groups_first { self.one_group(aggregate) } else { self.one_row(aggregate) };
         }
+        self.groups(aggregate)
+    }
+
+    fn groups(&self, aggregate: &Aggregate) -> Result<Pushed> {
         if aggregate.group_expr.iter().any(|expr| matches!(expr, Expr::GroupingSet(_))) {
             return Err(unsupported("grouping sets"));
         }
         let schema = aggregate.input.schema();
-        let Pushed { plan: input, keys } = self.push(&aggregate.input)?;
+        let Pushed { plan: input, keys } =
+            self.push_for(&aggregate.input, aggregate.group_expr.iter().chain(&aggregate.aggr_expr))?;
         let groups = self.all_resolved(&aggregate.group_expr, &keys, schema)?;
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, schema)?;
         let groups = key_columns(&keys).chain(groups).collect();
@@ -45,18 +52,35 @@ impl Domain<'_> {
         select(plan, columns, &aggregate.schema, keys)
     }
 
+    /// Like [`Self::one_row`], but shards can aggregate before the join. Keys without rows get the results for no rows.
+    fn one_group(&self, aggregate: &Aggregate) -> Result<Pushed> {
+        let mark = self.rows.names.next("row");
+        let Pushed { plan, keys } = self.for_all_keys(self.groups(aggregate)?, &mark)?;
+        let is_empty = Expr::Column(Column::new_unqualified(mark)).is_null();
+        let mut columns = columns_of(&aggregate.schema);
+        for ((column, call), field) in columns.iter_mut().zip(&aggregate.aggr_expr).zip(aggregate.schema.fields()) {
+            if let Expr::AggregateFunction(call) = call.clone().unalias()
+                && let default = call.func.default_value(field.data_type())?
+                && !default.is_null()
+            {
+                *column = when(is_empty.clone(), lit(default)).otherwise(column.clone())?;
+            }
+        }
+        select(plan, columns, &aggregate.schema, keys)
+    }
+
     /// Adds a row for each set of keys that has none. Only in those is the new column `mark` NULL.
     pub(super) fn for_all_keys(&self, input: Pushed, mark: &str) -> Result<Pushed> {
         let columns = columns_of(input.plan.schema()).into_iter().chain([lit(true).alias(mark)]);
-        let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
         let Pushed { plan: all, keys } = self.keys()?;
-        let matches = self.matches(&keys, &input.keys);
+        let matches = self.matches_rows(&keys, &input);
+        let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
         Ok(Pushed { plan: LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?, keys })
     }
 
     pub(super) fn window(&self, window: &Window) -> Result<Pushed> {
         let schema = window.input.schema();
-        let Pushed { plan: input, keys } = self.push(&window.input)?;
+        let Pushed { plan: input, keys } = self.push_for(&window.input, &window.window_expr)?;
         let within_keys = |expr: Expr| {
             expr.transform_up(|expr| match expr {
                 Expr::WindowFunction(mut function) => {

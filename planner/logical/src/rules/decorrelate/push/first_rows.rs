@@ -6,10 +6,12 @@ use datafusion::common::{Column, Result, ScalarValue};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
     Distinct, DistinctOn, Expr, ExprFunctionExt, FetchType, Limit, LogicalPlan, LogicalPlanBuilder,
-    MaterializedCtePlan, SkipType, SortExpr, lit,
+    MaterializedCtePlan, Projection, SkipType, Sort, SortExpr, lit,
 };
 
 use super::{Domain, Pushed, columns_of, key_columns, select, sort_by_keys, unsupported};
+use crate::rules::decorrelate::nearest::below;
+use crate::rules::partial_functions::{has_partial, is_partial};
 
 impl Domain<'_> {
     pub(super) fn limit(&self, limit: &Limit) -> Result<Pushed> {
@@ -24,7 +26,9 @@ impl Domain<'_> {
     fn first_rows(&self, input: &LogicalPlan, skip: usize, fetch: Option<usize>) -> Result<Pushed> {
         match input {
             LogicalPlan::Projection(projection) => {
-                let Pushed { plan, keys } = self.first_rows(&projection.input, skip, fetch)?;
+                let rows = self.first_rows(&projection.input, skip, fetch)?;
+                let Pushed { plan, keys } =
+                    if projection.expr.iter().any(is_partial) { self.requested(rows)? } else { rows };
                 let exprs = self.all_resolved(&projection.expr, &keys, projection.input.schema())?;
                 select(plan, exprs, &projection.schema, keys)
             }
@@ -35,6 +39,7 @@ impl Domain<'_> {
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => {
                 self.cte(cte, &|readers| self.first_rows(readers, skip, fetch))
             }
+            LogicalPlan::Sort(sort) if let Some(plan) = sorted_first(sort)? => self.first_rows(&plan, skip, fetch),
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
                 let Pushed { plan, keys } = self.push(&sort.input)?;
                 let sorts = self.sorts_resolved(&sort.expr, &keys, sort.input.schema())?;
@@ -72,4 +77,21 @@ impl Domain<'_> {
         let plan = LogicalPlanBuilder::from(input).window([number.alias(name)])?.filter(wanted)?.project(columns)?;
         Ok(Pushed { plan: plan.build()?, keys })
     }
+}
+
+/// Swaps a sort with the select list below it, so that partial functions see only the first rows.
+fn sorted_first(sort: &Sort) -> Result<Option<LogicalPlan>> {
+    let (items, input): (Vec<Expr>, _) = match sort.input.as_ref() {
+        input if sort.fetch.is_some() || !has_partial(input) => return Ok(None),
+        LogicalPlan::Projection(list) => (list.expr.iter().cloned().map(Expr::unalias).collect(), &list.input),
+        LogicalPlan::SubqueryAlias(alias) => (columns_of(alias.input.schema()), &alias.input),
+        _ => return Ok(None),
+    };
+    let mut expr = Vec::with_capacity(sort.expr.len());
+    for key in &sort.expr {
+        let Some(column @ Expr::Column(_)) = below(&key.expr, sort.input.schema(), &items)? else { return Ok(None) };
+        expr.push(key.with_expr(column));
+    }
+    let sorted = Arc::new(LogicalPlan::Sort(Sort { expr, input: Arc::clone(input), fetch: None }));
+    Ok(Some(LogicalPlan::Projection(Projection::try_new_with_schema(items, sorted, Arc::clone(sort.input.schema()))?)))
 }

@@ -41,7 +41,12 @@ impl Domain<'_> {
         let table = provider_as_source(Arc::new(CteWorkTable::new(&query.name, fields)));
         let scan = LogicalPlanBuilder::scan(TableReference::bare(query.name.as_str()), table, None)?.build()?;
         let work_table = WorkTable { name: query.name.clone(), scan, width };
-        let step = Domain { rows: self.rows, columns: self.columns.clone(), work_table: Some(work_table) };
+        let step = Domain {
+            columns: self.columns.clone(),
+            work_table: Some(work_table),
+            has_inner_keys: self.has_inner_keys.clone(),
+            ..*self
+        };
         let next = step.push(&query.recursive_term)?;
         let terms = (Arc::new(first.plan), Arc::new(next.plan));
         let keyed = RecursiveQuery::try_new(query.name.clone(), terms.0, terms.1, query.is_distinct)?;

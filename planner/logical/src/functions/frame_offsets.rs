@@ -1,0 +1,85 @@
+//! The offsets of window frames, also those that come from a subquery or an outer row.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use arrow::compute::SortOptions;
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::window_state::WindowFrameContext;
+use datafusion::logical_expr::{SortExpr, WindowFrame, WindowFrameBound, WindowFrameUnits};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::{INVALID_PRECEDING_OR_FOLLOWING_SIZE, NULL_VALUE_NOT_ALLOWED};
+use meridian_proto::types::NUMERIC_DIGITS_MAX;
+
+/// A frame whose offsets are arguments of its function. All rows of a partition have the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ComputedFrame {
+    /// The frame, with a zero for each offset.
+    template: WindowFrame,
+    directions: Vec<SortOptions>,
+}
+
+impl ComputedFrame {
+    pub(crate) fn new(template: WindowFrame, order: &[SortExpr]) -> Self {
+        Self { template, directions: order.iter().map(|key| SortOptions::new(!key.asc, key.nulls_first)).collect() }
+    }
+
+    pub(super) fn offset_count(&self) -> usize {
+        let bounds = [&self.template.start_bound, &self.template.end_bound];
+        bounds.into_iter().filter(|bound| !bound.is_unbounded() && **bound != WindowFrameBound::CurrentRow).count()
+    }
+
+    /// The frame of each row of a partition.
+    pub(super) fn ranges(&self, offsets: &[ArrayRef], keys: &[ArrayRef]) -> Result<Vec<Range<usize>>, SqlError> {
+        let rows = offsets[0].len();
+        let mut frame = self.template.clone();
+        let mut offsets = offsets.iter();
+        for (bound, side) in [(&mut frame.start_bound, "starting"), (&mut frame.end_bound, "ending")] {
+            if let WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) = bound
+                && !offset.is_null()
+                && let Some(values) = offsets.next().filter(|_| rows > 0)
+            {
+                *offset = checked_offset(&ScalarValue::try_from_array(values, 0)?, frame.units, side)?;
+            }
+        }
+        let mut context = WindowFrameContext::new(Arc::new(frame), self.directions.clone());
+        let mut ranges = Vec::with_capacity(rows);
+        for row in 0..rows {
+            ranges.push(context.calculate_range(keys, ranges.last().unwrap_or(&(0..0)), rows, row)?);
+        }
+        Ok(ranges)
+    }
+}
+
+/// An offset in the type that DataFusion takes. `side` is "starting" or "ending".
+pub(crate) fn checked_offset(
+    value: &ScalarValue,
+    units: WindowFrameUnits,
+    side: &str,
+) -> Result<ScalarValue, SqlError> {
+    let zero = ScalarValue::new_zero(&value.data_type())?;
+    let length = |value: &ScalarValue| match value {
+        ScalarValue::IntervalMonthDayNano(Some(span)) => {
+            let days = i128::from(span.months) * 30 + i128::from(span.days);
+            ScalarValue::Decimal128(
+                Some(days * 86_400_000_000_000 + i128::from(span.nanoseconds)),
+                NUMERIC_DIGITS_MAX,
+                0,
+            )
+        }
+        other => other.clone(),
+    };
+    let refused = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
+    let is_nan = matches!(value, ScalarValue::Float64(Some(offset)) if offset.is_nan());
+    match (units, is_nan || length(value) < length(&zero)) {
+        _ if value.is_null() => {
+            Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("frame {side} offset must not be null")))
+        }
+        (WindowFrameUnits::Range, true) => refused("invalid preceding or following size in window function".to_owned()),
+        (WindowFrameUnits::Range, false) => Ok(value.clone()),
+        (_, true) => refused(format!("frame {side} offset must not be negative")),
+        (_, false) => Ok(value.cast_to(&DataType::UInt64)?),
+    }
+}

@@ -1,0 +1,55 @@
+-- Windows, sorted views and UNION ALL give their rows in PostgreSQL's order.
+CREATE TABLE m (time timestamptz NOT NULL, dev int, id int);
+--! SELECT FROM create_hypertable('m', 'time', 'dev', 4);
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'dev');
+INSERT INTO m SELECT timestamptz '2024-01-01Z' + i * interval '1 min', i % 20, i FROM generate_series(1, 400) i;
+CREATE TABLE t (id int, v int);
+INSERT INTO t VALUES (1, 10), (2, 20), (3, 0);
+
+-- Windows in opposite directions.
+SELECT array_agg(id) OVER (ORDER BY id), row_number() OVER (ORDER BY id DESC) FROM t ORDER BY id;
+SELECT array_agg(id) OVER (ORDER BY id DESC), json_agg(id) OVER (ORDER BY id) FROM t ORDER BY id;
+SELECT string_agg(id::text, ',') OVER w, bool_and(v > 0) OVER w, bit_or(id) OVER w, rank() OVER (ORDER BY id DESC)
+FROM t WINDOW w AS (ORDER BY id) ORDER BY id;
+SELECT array_agg(id) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) FROM t ORDER BY id DESC;
+SELECT array_agg(id) OVER (ORDER BY id) FROM (SELECT * FROM t ORDER BY id DESC LIMIT 3) x ORDER BY id;
+SELECT array_agg(id) OVER (PARTITION BY dev ORDER BY time), lag(id) OVER (PARTITION BY dev ORDER BY time DESC)
+FROM m WHERE id < 70 AND dev < 2 ORDER BY id;
+SELECT nth_value(id, 2) OVER (ORDER BY id), max(v) OVER (ORDER BY id), rank() OVER (ORDER BY id DESC) FROM t ORDER BY id;
+
+-- Sorted views and CTEs.
+CREATE VIEW newest AS SELECT * FROM m ORDER BY time DESC;
+CREATE VIEW newest_ids AS SELECT dev, id FROM m ORDER BY time DESC;
+CREATE VIEW fenced WITH (security_barrier) AS SELECT dev, id FROM m ORDER BY time DESC;
+WITH x AS MATERIALIZED (SELECT * FROM m ORDER BY time DESC) SELECT id FROM x LIMIT 1;
+SELECT (SELECT id FROM newest WHERE dev = t.id LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM newest_ids WHERE dev = t.id OFFSET 2 LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM fenced WHERE dev = t.id LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM newest WHERE id < t.v LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id + t.v FROM newest LIMIT 1) FROM t ORDER BY t.id;
+SELECT x.id FROM t, LATERAL (SELECT id FROM newest_ids WHERE dev = t.id LIMIT 2) x ORDER BY 1;
+SELECT (SELECT id FROM (SELECT * FROM newest LIMIT 50) x WHERE dev = t.id LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM (SELECT id FROM m WHERE dev = t.id ORDER BY time DESC) x WHERE id % 3 = 0 LIMIT 1) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM (SELECT id FROM m WHERE dev = t.id ORDER BY time DESC LIMIT 5) x OFFSET 4) FROM t ORDER BY t.id;
+SELECT (SELECT id FROM (SELECT DISTINCT ON (dev) id FROM m ORDER BY dev DESC, time) x WHERE id < t.v LIMIT 1) FROM t ORDER BY t.id;
+WITH x AS MATERIALIZED (TABLE newest) SELECT (SELECT id FROM x WHERE dev = t.id LIMIT 1) FROM t ORDER BY t.id;
+SELECT ARRAY(SELECT id FROM newest_ids WHERE dev = t.id AND id < 90) FROM t ORDER BY t.id;
+SELECT ARRAY(SELECT id FROM newest_ids WHERE dev = t.id LIMIT 3) FROM t ORDER BY t.id;
+SELECT (SELECT string_agg(id::text, ' ') FROM newest WHERE dev = t.id) FROM t ORDER BY t.id;
+SELECT (SELECT json_agg(id) FROM (SELECT id FROM m WHERE dev = t.id ORDER BY time DESC LIMIT 4) x) FROM t ORDER BY t.id;
+SELECT x.* FROM t, LATERAL (SELECT id, row_number() OVER () n FROM newest WHERE dev = t.id) x WHERE n < 3 ORDER BY 1;
+SELECT id FROM newest_ids LIMIT (SELECT 1);
+SELECT id FROM newest WHERE dev IN (SELECT id FROM t) LIMIT 1;
+SELECT id, (SELECT count(*) FROM t WHERE t.id > dev) FROM newest LIMIT 1;
+SELECT sum(id) FROM (SELECT DISTINCT ON (dev) id FROM (SELECT * FROM m ORDER BY dev, time DESC) x) y;
+
+-- A value, or else a default.
+(SELECT id FROM m ORDER BY time DESC LIMIT 1) UNION ALL SELECT -1 LIMIT 1;
+(SELECT id FROM m WHERE id < 0 LIMIT 1) UNION ALL SELECT max(id) FROM m UNION ALL SELECT -1 LIMIT 1;
+SELECT * FROM (SELECT id FROM m WHERE id = 7 UNION ALL SELECT -1) x WHERE id <> 0 LIMIT 1;
+SELECT (SELECT id FROM m WHERE id = t.v UNION ALL SELECT -1 LIMIT 1) FROM t ORDER BY t.id;
+(SELECT id FROM m ORDER BY time DESC LIMIT 3) UNION ALL SELECT -1 OFFSET 2 LIMIT 1;
+SELECT ARRAY((SELECT id FROM m ORDER BY time DESC LIMIT 3) UNION ALL SELECT -1);
+
+DELETE FROM m WHERE id NOT IN (SELECT id FROM newest n WHERE n.dev = m.dev LIMIT 2);
+SELECT count(*), min(id) FROM m;
