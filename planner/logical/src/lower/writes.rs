@@ -29,6 +29,7 @@ impl Lowering<'_> {
     pub(crate) fn output_expressions(&mut self, rows: &OutputQuery, schema: &DFSchema) -> Result<Vec<Expr>> {
         let query = &rows.query;
         let frame = input_frame(rows.inputs.as_deref().unwrap_or_default(), self.columns_of(schema));
+        let frame = Frame { is_in_target: true, ..frame };
         let mut values =
             self.in_frame(frame, |lowering| lowering.values(query.targets.iter().chain(&query.condition)))?;
         let condition = values.split_off(query.targets.len());

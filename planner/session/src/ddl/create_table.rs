@@ -1,6 +1,8 @@
 //! CREATE TABLE and CREATE TABLE AS. A statement by itself is one catalog entry. Within a transaction the table is
 //! created in the workspace, where it takes rows, and gets its name at the commit.
 
+use std::sync::Arc;
+
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
@@ -8,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
@@ -198,6 +201,8 @@ fn copy_like(
 ) -> Result<(), SqlError> {
     let model = without_hidden(catalog.resolve(&like.table).map_or_else(|| catalog.target(&like.table), Ok)?);
     catalog.check_table(&model, Privileges::SELECT)?;
+    let mut model = Arc::unwrap_or_clone(model);
+    unqualify_columns(&mut model);
     for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
         let kind = model.generated(original.id);
         let default = original.default.clone().filter(|_| like.includes("defaults") && kind.is_none());
@@ -294,7 +299,7 @@ pub(crate) fn sequence_for(
     object
 }
 
-pub(crate) fn next_value_of(sequence: &Object) -> String {
+fn next_value_of(sequence: &Object) -> String {
     let path = format!("{}.{}", quote_identifier(&sequence.namespace), quote_identifier(&sequence.name));
     format!("nextval('{}')", path.replace('\'', "''"))
 }

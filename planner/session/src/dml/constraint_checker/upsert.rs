@@ -18,6 +18,7 @@ use meridian_planner_catalog::system::Spelling;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_logical::spool::{StoredRows, in_memory, numbered_fields};
 use meridian_planner_physical::rules::distribute;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
 use meridian_planner_syntax::statements::insert::ConflictTarget;
 use meridian_planner_syntax::trees::parse_expression;
@@ -212,7 +213,7 @@ fn arbiters(
                 // A key is stored with its times, types and functions as its own session has read them.
                 let to = Assignment::to(Clause::Argument, &[]);
                 let fixed = |text: &String| {
-                    let mut text = catalog.with_type_paths(&parse_expression(text)?.to_string());
+                    let mut text = catalog.with_type_paths(&sql_text(&parse_expression(text)?));
                     qualify_calls(catalog, &mut text);
                     planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
                 };
