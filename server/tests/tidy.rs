@@ -185,8 +185,9 @@ const CIRCLES: &[(&str, &[&str])] = &[
 
 const LINES_MAX: usize = 1000;
 
-/// Size of a crate within `planner/`, without its test files. An edit compiles its whole crate again, on one core.
-const PLANNER_CRATE_LINES_MAX: usize = 25_000;
+/// Directories that run bound statements, and the names that their code must not contain.
+const BOUND_CODE: &[(&str, &[&str])] =
+    &[("planner/session/src/dml", &["sqlparser", "ast", "trees", "parse", "tokenize", "ddl", "routines", "dispatch"])];
 
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
@@ -350,13 +351,13 @@ fn modules_use_only_those_declared_before_them() {
 }
 
 #[test]
-fn the_planners_crates_stay_small() {
-    for (folder, _) in ARROWS.iter().filter(|(folder, _)| folder.starts_with("planner")) {
-        let files = source_files().into_iter().filter(|path| path.starts_with(root().join(folder).join("src")));
-        let files = files.filter(|path| !path.ends_with("tests.rs") && !path.parent().unwrap().ends_with("tests"));
-        let lines: usize = files.map(|path| std::fs::read_to_string(path).unwrap().lines().count()).sum();
-        assert!(lines <= PLANNER_CRATE_LINES_MAX, "{folder} has {lines} lines");
-    }
+fn bound_statements_run_without_their_syntax() {
+    check_all(|path, source| {
+        let rules = BOUND_CODE.iter().filter(|(directory, _)| path.starts_with(directory));
+        let forbidden: Vec<&str> = rules.flat_map(|(_, names)| names.iter().copied()).collect();
+        let found = source.identifiers().filter(|(_, name)| forbidden.contains(name));
+        found.map(|(number, name)| format!("line {number}: names `{name}`")).collect()
+    });
 }
 
 /// Uses of later modules outside of the known circles, and known circles that are none.

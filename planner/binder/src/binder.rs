@@ -28,11 +28,13 @@ mod groups;
 mod ordering;
 mod select;
 mod set_operations;
+mod updatable_views;
 mod parts;
 mod ctes;
 mod locking;
 mod queries;
 mod targets;
+mod ordered_defaults;
 mod update_delete;
 mod insert;
 mod insert_values;
@@ -50,6 +52,7 @@ use sqlparser::ast;
 pub use self::clause::Clause;
 use self::parts::StatementState;
 use self::scope::Level;
+pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
 use crate::catalog::Catalog;
 use crate::tree::{Query, Source};
@@ -114,6 +117,10 @@ pub struct Binder<'a> {
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
     nesting: Nesting,
+    /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
+    locks_rows: bool,
+    /// Whether the next relation is that below a written view, whose privileges are checked with the write.
+    writes_first_relation: bool,
     /// `None` unless a statement that writes or locks rows is bound.
     statement: Option<StatementState<'a>>,
 }
@@ -139,13 +146,15 @@ impl<'a> Binder<'a> {
             views,
             is_in_function: false,
             nesting: Nesting::default(),
+            locks_rows: false,
+            writes_first_relation: false,
             statement: None,
         }
     }
 
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
         let bound = self.open_query(query, purpose.clause)?;
-        self.assigned(bound, purpose)
+        self.assigned(Query { locks_rows: self.locks_rows, ..bound }, purpose)
     }
 
     /// Binds expressions over given rows, as the targets of a query that reads those rows.

@@ -16,6 +16,11 @@ pub trait Catalog {
     /// A relation that the statement's role may read.
     fn relation(&self, name: &Name) -> Result<Found<'_>>;
 
+    /// Like [`Self::relation`], whether or not the role may read it.
+    fn definition(&self, name: &Name) -> Result<Found<'_>> {
+        self.relation(name)
+    }
+
     /// A type that a user has created, or the row type of a relation.
     fn user_type(&self, name: &Name) -> Option<Type>;
 
@@ -36,7 +41,7 @@ pub trait TargetCatalog {
     /// The definition of a table whose rows may change.
     fn target(&self, name: &Name) -> Result<Arc<TableDefinition>>;
 
-    /// The [`Table::handle`] for all stored columns of a target, which the statement's role must be allowed to read.
+    /// The [`Table::handle`] for all stored columns of a target.
     fn scan(&self, name: &Name, table: &Arc<TableDefinition>) -> Result<Handle>;
 
     fn column(&self, column: &Column) -> Field;
@@ -55,6 +60,17 @@ pub struct View<'a> {
     pub columns: Vec<Field>,
     /// Whether the view has `security_barrier`.
     pub is_barrier: bool,
+    pub check_option: CheckOption,
+    /// False for a continuous aggregate, and for the query of a materialized view.
+    pub is_plain: bool,
     /// The catalog of the view's query.
     pub catalog: Box<dyn Catalog + 'a>,
+}
+
+/// The views whose conditions a written row must satisfy: none, this one, or also all below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckOption {
+    None,
+    Local,
+    Cascaded,
 }

@@ -9,7 +9,9 @@ pub mod types;
 pub mod casts;
 pub mod registry;
 pub mod tree;
+mod rewrite;
 mod repeatable;
+pub mod side_effects;
 pub mod output;
 pub mod statement;
 pub mod table_columns;
@@ -17,6 +19,7 @@ pub mod catalog;
 mod overloads;
 pub mod binder;
 pub mod print;
+pub mod arbiters;
 
 type Result<T> = std::result::Result<T, meridian_planner_base::error::SqlError>;
 

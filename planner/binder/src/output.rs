@@ -36,12 +36,8 @@ impl OutputQuery {
 
     /// Adds columns before the one at `position`. The query must have no groups and no DISTINCT.
     pub(crate) fn insert(&mut self, position: usize, columns: Vec<(String, Expr)>, usage: ColumnUse) {
-        let query = Arc::make_mut(&mut self.query);
-        query.order.iter_mut().filter(|order| order.by >= position).for_each(|order| order.by += columns.len());
         self.uses.splice(position..position, vec![usage; columns.len()]);
-        let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
-        query.names.splice(position..position, names);
-        query.targets.splice(position..position, values);
+        insert_targets(Arc::make_mut(&mut self.query), position, columns);
     }
 
     /// Numbers the rows of the target before they are joined. The number follows the target's columns.
@@ -92,6 +88,20 @@ impl OutputQuery {
     }
 }
 
+pub(crate) fn insert_targets(query: &mut Query, position: usize, columns: Vec<(String, Expr)>) {
+    query.order.iter_mut().filter(|order| order.by >= position).for_each(|order| order.by += columns.len());
+    let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+    query.names.splice(position..position, names);
+    query.targets.splice(position..position, values);
+}
+
+/// A query that returns one relation as it is.
+pub(crate) fn reader_of(columns: Vec<Field>, source: Source) -> Query {
+    let (names, targets) = columns_of(0, &columns).into_iter().unzip();
+    let relations = vec![Relation { alias: String::new(), columns, source, has_marker: false }];
+    Query { relations, from: Some(From::Relation(0)), names, targets, ..Query::default() }
+}
+
 pub(crate) fn columns_of(relation: usize, fields: &[Field]) -> Vec<(String, Expr)> {
     fields
         .iter()
@@ -116,6 +126,10 @@ pub(crate) fn visit_sources(query: &Query, depth: usize, each: &mut dyn FnMut(&S
     for relation in &query.relations {
         each(&relation.source, depth);
         inner.extend(relation.source.queries());
+        match &relation.source {
+            Source::View { query, .. } if query.locks_rows => inner.push(query),
+            _ => {}
+        }
     }
     let mut values = query.expressions();
     while let Some(value) = values.pop() {

@@ -91,6 +91,7 @@ impl<'a> Printer<'a> {
     fn query(&mut self, query: &'a Query) -> String {
         self.enter(query);
         let text = deeper(|| [self.with(&query.ctes), self.body(query), self.order_and_limit(query)].concat());
+        let text = text + &self.locks(query);
         self.levels.pop();
         text
     }
@@ -141,7 +142,11 @@ impl<'a> Printer<'a> {
         let is_set = query.relations.iter().any(|relation| matches!(relation.source, Source::Set(_)));
         let is_bare =
             query.ctes.is_empty() && query.order.is_empty() && query.limit.is_none() && query.offset.is_none();
-        if is_bare && !is_set { self.query(query) } else { format!("({})", self.query(query)) }
+        if is_bare && !is_set && query.locks.is_empty() {
+            self.query(query)
+        } else {
+            format!("({})", self.query(query))
+        }
     }
 
     fn select(&mut self, query: &'a Query) -> String {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use meridian_planner_syntax::statements::insert::ConflictTarget;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
+use meridian_proto::table_lock::LockMode;
 
 use crate::output::{OutputQuery, visit_sources};
-use crate::tree::Source;
+use crate::tree::{Query, RowWait, Source};
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -19,6 +20,8 @@ pub struct BoundStatement {
     /// The CTEs and locking subqueries, each after those that it reads.
     pub parts: Vec<StatementPart>,
     pub main: BoundOperation,
+    /// The stored parts that `main` does not read, in PostgreSQL's order: the last write first, after its inputs.
+    pub after_main: Vec<usize>,
     /// While the statement is described: the parameters that are whole cells of VALUES, with their columns' types.
     pub cell_parameters: Vec<(usize, SqlType)>,
 }
@@ -28,8 +31,8 @@ pub struct StatementPart {
     pub operation: BoundOperation,
     /// Whether the part runs once, before its readers. Any other part is copied into their plans.
     pub is_stored: bool,
-    /// Whether the main operation reads the part, also by way of others.
-    pub feeds_main: bool,
+    /// Whether the part runs before the main operation. One of `after_main` still keeps its place for AFTER events.
+    pub runs_first: bool,
 }
 
 #[derive(Debug)]
@@ -41,9 +44,38 @@ pub enum BoundOperation {
     Merge(Box<BoundMerge>),
 }
 
+/// The way by which a statement reaches a table, which decides whose privileges count.
+#[derive(Clone, Debug, Default)]
+pub struct TableAccess {
+    /// The view whose query has the locking clause.
+    pub within: Option<Name>,
+    /// The views above the table, beginning with the one that is named.
+    pub views: Vec<Name>,
+    /// Whether a write reads columns of its target.
+    pub is_read: bool,
+}
+
+/// A written or locked table. The binder has checked the privileges on those that are only read.
+pub struct TableUse<'a> {
+    pub table: &'a Arc<Table>,
+    pub access: &'a TableAccess,
+    pub privileges: Privileges,
+    pub lock: LockMode,
+}
+
+/// The CHECK OPTION of one view.
+#[derive(Debug)]
+pub struct ViewCheck {
+    pub view: String,
+    /// A query over the written rows for those that the view would not show.
+    pub violations: OutputQuery,
+}
+
 #[derive(Debug)]
 pub struct BoundInsert {
     pub table: Arc<Table>,
+    pub access: TableAccess,
+    pub checks: Vec<ViewCheck>,
     /// Positions in the table of the source's columns.
     pub given: Vec<usize>,
     pub source: BoundSource,
@@ -53,7 +85,7 @@ pub struct BoundInsert {
 
 #[derive(Debug)]
 pub enum BoundSource {
-    /// Constants and parameters go straight into their columns. The groups have all other cells.
+    /// Constants and parameters go straight into their columns. The groups have all other cells, and may add columns.
     Values(Arc<Values>, Vec<CellGroup>),
     Query(OutputQuery),
 }
@@ -68,9 +100,17 @@ pub struct CellGroup {
 
 #[derive(Debug)]
 pub struct BoundConflict {
-    pub target: ConflictTarget,
+    pub key: ConflictKey,
     /// `None` for DO NOTHING.
     pub update: Option<ConflictUpdate>,
+}
+
+#[derive(Debug)]
+pub enum ConflictKey {
+    Any,
+    Constraint(String),
+    /// The parts of a key as targets over the table's row, and the condition that admits partial keys.
+    Inferred(Box<Query>),
 }
 
 #[derive(Debug)]
@@ -86,6 +126,8 @@ pub struct ConflictUpdate {
 #[derive(Debug)]
 pub struct BoundChange {
     pub table: Arc<Table>,
+    pub access: TableAccess,
+    pub checks: Vec<ViewCheck>,
     /// The old rows: all stored columns, then the carried columns, then the computed values.
     pub rows: OutputQuery,
     /// Positions in the table of the columns of SET; `None` for DELETE.
@@ -109,6 +151,7 @@ pub struct BoundReturning {
 #[derive(Debug)]
 pub struct BoundMerge {
     pub table: Arc<Table>,
+    pub access: TableAccess,
     /// The input of all actions. Its last column has the number of each row's action, or [`NO_ACTION`].
     pub join: OutputQuery,
     pub matched: Vec<BoundChange>,
@@ -124,7 +167,7 @@ pub struct BoundLock {
     pub rows: OutputQuery,
     /// Number of the query's own columns.
     pub width: usize,
-    pub tables: Vec<Arc<Table>>,
+    pub tables: Vec<(Arc<Table>, TableAccess)>,
     /// The tables whose rows need locks. The transaction holds the others as a whole.
     pub locked: Vec<Arc<Table>>,
     /// OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
@@ -133,23 +176,34 @@ pub struct BoundLock {
     pub wait: RowWait,
 }
 
-/// Reaction to rows that other transactions have locked: none, NOWAIT or SKIP LOCKED.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RowWait {
-    Wait,
-    Fail,
-    Skip,
-}
-
 impl BoundStatement {
-    /// The operations in the order in which they run.
+    /// The operations that run, in the order of the text.
     pub fn operations(&self) -> impl Iterator<Item = &BoundOperation> {
         self.parts.iter().filter(|part| part.is_stored).map(|part| &part.operation).chain([&self.main])
+    }
+
+    /// The indexes of the parts that run before the main operation.
+    #[must_use]
+    pub fn first_parts(&self) -> Vec<usize> {
+        (0..self.parts.len()).filter(|index| self.parts[*index].runs_first).collect()
+    }
+
+    pub fn table_uses(&self) -> impl Iterator<Item = TableUse<'_>> {
+        self.operations().flat_map(BoundOperation::table_uses)
+    }
+
+    /// Whether a part writes or locks rows, so that the statement needs a transaction and a pinned snapshot.
+    #[must_use]
+    pub fn has_steps(&self) -> bool {
+        self.parts.iter().any(|part| part.is_stored && !matches!(part.operation, BoundOperation::Query(_)))
     }
 
     /// The query whose plan the statement's text finds in the cache. Later operations may read stored rows.
     #[must_use]
     pub fn cacheable_query(&self) -> Option<&OutputQuery> {
+        if self.table_uses().any(|used| !used.access.views.is_empty()) {
+            return None;
+        }
         match self.operations().next()? {
             BoundOperation::Insert(insert) => insert.source.query(),
             BoundOperation::Change(change) if !change.is_joined && change.rows.is_scalar() => Some(&change.rows),
@@ -172,20 +226,45 @@ impl BoundOperation {
         Some((rows, rows.uses.len()))
     }
 
-    /// The privileges on written and locked tables. The binder has checked those for scans.
     #[must_use]
-    pub fn privileges(&self) -> Vec<(&Table, Privileges)> {
+    pub fn writes(&self) -> bool {
+        !matches!(self, Self::Query(_) | Self::Lock(_))
+    }
+
+    /// The name of the operation, if a read-only transaction rejects it.
+    #[must_use]
+    pub fn command(&self) -> Option<&'static str> {
         match self {
-            Self::Query(_) => Vec::new(),
-            Self::Lock(lock) => lock.tables.iter().map(|table| (table.as_ref(), Privileges::UPDATE)).collect(),
-            Self::Insert(insert) => vec![(&insert.table, insert.privileges())],
-            Self::Change(change) => vec![(&change.table, change.privileges())],
+            Self::Query(_) => None,
+            Self::Lock(lock) if lock.tables.is_empty() => None,
+            Self::Lock(lock) => Some(if lock.is_shared { "SELECT FOR SHARE" } else { "SELECT FOR UPDATE" }),
+            Self::Insert(_) => Some("INSERT"),
+            Self::Change(change) => Some(change.tag()),
+            Self::Merge(_) => Some("MERGE"),
+        }
+    }
+
+    #[must_use]
+    pub fn table_uses(&self) -> Vec<TableUse<'_>> {
+        let (table, access, privileges) = match self {
+            Self::Query(_) => return Vec::new(),
+            Self::Lock(lock) => {
+                let privileges = Privileges::UPDATE;
+                let all = lock.tables.iter();
+                return all
+                    .map(|(table, access)| TableUse { table, access, privileges, lock: LockMode::RowShare })
+                    .collect();
+            }
+            Self::Insert(insert) => (&insert.table, &insert.access, insert.privileges()),
+            Self::Change(change) => (&change.table, &change.access, change.privileges()),
             Self::Merge(merge) => {
                 let of_inserts = merge.unmatched.iter().map(BoundInsert::privileges);
                 let all = merge.matched.iter().map(BoundChange::privileges).chain(of_inserts);
-                all.map(|privileges| (merge.table.as_ref(), privileges)).collect()
+                (&merge.table, &merge.access, all.fold(Privileges::NONE, Privileges::with))
             }
-        }
+        };
+        let privileges = if access.is_read { privileges.with(Privileges::SELECT) } else { privileges };
+        vec![TableUse { table, access, privileges, lock: LockMode::RowExclusive }]
     }
 
     /// The table of which the operation replaces or deletes rows.
@@ -232,11 +311,7 @@ impl BoundInsert {
     }
 
     fn privileges(&self) -> Privileges {
-        // The key of the conflict is read, and so are the returned columns.
-        let reads = self.returning.is_some()
-            || self.conflict.as_ref().is_some_and(|conflict| conflict.target != ConflictTarget::Any);
-        let when = |holds, privileges| if holds { privileges } else { Privileges::NONE };
-        Privileges::INSERT.with(when(self.update().is_some(), Privileges::UPDATE)).with(when(reads, Privileges::SELECT))
+        if self.update().is_some() { Privileges::INSERT.with(Privileges::UPDATE) } else { Privileges::INSERT }
     }
 }
 

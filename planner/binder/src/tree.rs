@@ -45,6 +45,25 @@ pub struct Query {
     pub volatility: Volatility,
     /// Whether two runs at one snapshot may give different rows.
     pub may_vary: bool,
+    /// FOR UPDATE and FOR SHARE. Within a bound statement they have become its parts.
+    pub locks: Vec<RowLock>,
+    /// For a statement's or a view's whole query: whether it has such a clause at any level, or in a view.
+    pub locks_rows: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RowLock {
+    pub relation: usize,
+    pub is_shared: bool,
+    pub wait: RowWait,
+}
+
+/// Reaction to rows that other transactions have locked: none, SKIP LOCKED or NOWAIT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowWait {
+    Wait,
+    Skip,
+    Fail,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::statement::TableUse;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::DatabaseId;
 use meridian_proto::catalog::Table;
@@ -120,10 +121,28 @@ impl StatementCatalog {
         if let Some(found) = self.resolve(&name) {
             return self.check_table(&found, Privileges::SELECT);
         }
-        let Some(object) = self.object(&name) else { return Ok(()) };
-        self.check_lookup(&object.namespace)?;
-        let (held, _) = self.actor.privileges(&self.view.access(object.oid), ObjectClass::Relation);
-        if held.has(Privileges::SELECT) { Ok(()) } else { Err(denied("view", &object.name)) }
+        self.object(&name).map_or(Ok(()), |view| self.check_view(&view, Privileges::SELECT))
+    }
+
+    fn check_view(&self, view: &Object, wanted: Privileges) -> Result<(), SqlError> {
+        self.check_lookup(&view.namespace)?;
+        let (held, _) = self.actor.privileges(&self.view.access(view.oid), ObjectClass::Relation);
+        if self.actor.is_superuser || held.has(wanted) { Ok(()) } else { Err(denied("view", &view.name)) }
+    }
+
+    /// Checks a written or locked table. Each view's owner needs the same privileges on the relation below it.
+    pub fn check_use(&self, used: &TableUse<'_>) -> Result<(), SqlError> {
+        let find = |name: &Name| self.object(name).ok_or_else(|| name.not_found());
+        let mut catalog = match &used.access.within {
+            Some(name) => Cow::Owned(self.within_view(&*find(name)?)),
+            None => Cow::Borrowed(self),
+        };
+        for name in &used.access.views {
+            let view = find(name)?;
+            catalog.check_relation(|catalog| catalog.check_view(&view, used.privileges))?;
+            catalog = Cow::Owned(self.within_view(&view));
+        }
+        catalog.check_relation(|catalog| catalog.check_table(used.table, used.privileges))
     }
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
@@ -135,7 +154,8 @@ impl StatementCatalog {
             && let Some((table, column)) = sequence.owner
             && let Some(definition) = self.overlay.altered.get(&table).or(self.view.table(table))
             && let Some(GeneratedKind::Identity { .. }) = definition.generated(column)
-            && self.actor.privileges(&self.view.access(table.0), ObjectClass::Relation).0.has(Privileges::INSERT)
+            && (self.actor.privileges(&self.view.access(table.0), ObjectClass::Relation).0.has(Privileges::INSERT)
+                || wanted.has(Privileges::USAGE) && self.overlay.inserted_through_views.contains(&table))
         {
             return Ok(());
         }

@@ -65,6 +65,8 @@ pub struct Overlay {
     /// The data node to whose chunks `distributed_exec` limits the hypertables.
     pub node: Option<NodeId>,
     pub past: Option<Past>,
+    /// Tables into which the statement may insert through a view, and whose identity columns it may thus advance.
+    pub inserted_through_views: Vec<TableId>,
 }
 
 /// The earlier state that a transaction `AS OF SYSTEM TIME` reads.
@@ -284,6 +286,11 @@ pub struct NamedTables(Arc<Mutex<BTreeMap<TableId, Arc<Table>>>>);
 impl NamedTables {
     fn note(&self, table: &Arc<Table>) {
         self.lock().entry(table.id).or_insert_with(|| Arc::clone(table));
+    }
+
+    /// Forgets all tables but these.
+    pub fn retain(&self, ids: &[TableId]) {
+        self.lock().retain(|id, _| ids.contains(id));
     }
 
     pub fn ids(&self) -> Vec<TableId> {

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
+use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::catalog::{Catalog, Found, TargetCatalog, View};
+use meridian_planner_binder::binder::{Binder, Parameters};
+use meridian_planner_binder::catalog::{Catalog, CheckOption, Found, TargetCatalog, View};
 use meridian_planner_binder::registry::{Function, Handle, Kind};
 use meridian_planner_binder::tree::{Expr, Table};
 use meridian_planner_binder::types::DomainType;
 use meridian_planner_binder::types::{Enums, Field, Record, Type};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statements::views::check_option;
 use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
@@ -20,7 +23,9 @@ use crate::lower::{Statement, derive};
 use crate::relations::{Facts, Relations};
 
 pub(crate) struct Names<'a> {
-    statement: Statement<'a>,
+    relations: &'a dyn Relations,
+    /// `None` without a planner, which alone knows the types of DataFusion's own functions.
+    statement: Option<Statement<'a>>,
     /// The relations of a view's query, which take the place of the statement's.
     owner: Option<Box<dyn Relations>>,
     enums: OnceCell<Enums>,
@@ -28,11 +33,11 @@ pub(crate) struct Names<'a> {
 
 impl<'a> Names<'a> {
     pub(crate) fn new(statement: Statement<'a>) -> Self {
-        Self { statement, owner: None, enums: OnceCell::new() }
+        Self { relations: statement.relations, statement: Some(statement), owner: None, enums: OnceCell::new() }
     }
 
     fn relations(&self) -> &dyn Relations {
-        self.owner.as_deref().unwrap_or(self.statement.relations)
+        self.owner.as_deref().unwrap_or(self.relations)
     }
 
     fn enums(&self) -> &Enums {
@@ -52,10 +57,25 @@ impl<'a> Names<'a> {
         if let Some(view) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
             let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
-            let catalog = Box::new(Self { owner: relations.of_view(schema, &name.name), ..Self::new(self.statement) });
+            let catalog =
+                Box::new(Self { owner: relations.of_view(schema, &name.name), enums: OnceCell::new(), ..*self });
             let name = qualified(&relations.facts(name));
             let is_barrier = view.options.is_barrier;
-            return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), is_barrier, catalog }));
+            let is_plain = view.continuous.is_none() && view.materialized.is_none();
+            let check_option = match check_option(&view.options.reloptions).as_str() {
+                "LOCAL" => CheckOption::Local,
+                "CASCADED" => CheckOption::Cascaded,
+                _ => CheckOption::None,
+            };
+            return Ok(Found::View(View {
+                name,
+                query: view.query,
+                columns: columns.collect(),
+                is_barrier,
+                check_option,
+                is_plain,
+                catalog,
+            }));
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
         let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
@@ -70,6 +90,10 @@ impl<'a> Names<'a> {
 impl Catalog for Names<'_> {
     fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         self.relations().may_read(name.schema.as_deref(), &name.name)?;
+        self.find(name)
+    }
+
+    fn definition(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         self.find(name)
     }
 
@@ -102,7 +126,7 @@ impl Catalog for Names<'_> {
     }
 
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type> {
-        derive(self.statement, kernel, kind, arguments)
+        derive(self.statement?, kernel, kind, arguments)
     }
 }
 
@@ -112,11 +136,16 @@ impl TargetCatalog for Names<'_> {
     }
 
     fn scan(&self, name: &Name, table: &Arc<TableDefinition>) -> Result<Handle, SqlError> {
-        self.relations().may_read(name.schema.as_deref(), &name.name)?;
         Ok(Arc::new(self.relations().target_rows(name, table).ok_or_else(|| name.not_found())?))
     }
 
     fn column(&self, column: &Column) -> Field {
         self.field(&column.field())
     }
+}
+
+/// For each column of a view, whether it can be assigned. `None` if the view takes no writes at all.
+pub fn updatable_columns(relations: &dyn Relations, view: &Name) -> Option<Vec<bool>> {
+    let names = Names { relations, statement: None, owner: None, enums: OnceCell::new() };
+    Binder::new(&names, &Format::default(), &mut Parameters::default()).bind_updatable_columns(&names, view)
 }

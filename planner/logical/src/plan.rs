@@ -16,6 +16,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
 use meridian_planner_binder::catalog::TargetCatalog;
 use meridian_planner_binder::registry::{self, Implementation};
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
@@ -56,6 +57,8 @@ pub struct Planning<'a> {
 pub struct Planned {
     pub plan: LogicalPlan,
     pub columns: Vec<OutputColumn>,
+    /// Whether the query has row locks, which only the plans of a bound statement take.
+    pub locks_rows: bool,
     has_awaited_calls: bool,
 }
 
@@ -64,6 +67,7 @@ pub struct Computed {
     pub expr: Expr,
     pub data_type: DataType,
     pub column: OutputColumn,
+    pub accesses: Vec<StateAccess>,
 }
 
 /// The clause that values stand in, and the columns to which they are assigned.
@@ -187,7 +191,7 @@ impl<'a> Planning<'a> {
     fn lowered(&self, query: &Query, purpose: Purpose<'_>) -> Result<Planned, SqlError> {
         let mut lowering = Lowering::new(self.statement());
         let (plan, columns) = lowering.statement(with_order_of_keys(query).as_ref().unwrap_or(query), purpose)?;
-        self.analyzed(plan, columns, &lowering)
+        Ok(Planned { locks_rows: query.locks_rows, ..self.analyzed(plan, columns, &lowering)? })
     }
 
     pub(crate) fn analyzed(
@@ -206,7 +210,7 @@ impl<'a> Planning<'a> {
             let options = self.base.config_options();
             plan = Analyzer::with_rules(rules).execute_and_check(plan, options, |_, _| checkpoint())?;
         }
-        Ok(Planned { plan, columns, has_awaited_calls: lowering.has_awaited_calls })
+        Ok(Planned { plan, columns, locks_rows: false, has_awaited_calls: lowering.has_awaited_calls })
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
@@ -240,7 +244,12 @@ impl<'a> Planning<'a> {
             let mut lowering = Lowering::new(self.statement());
             let lowered = lowering.over_rows(&query, schema, purpose)?.pop().filter(|_| !lowering.has_subqueries);
             let (value, column) = lowered.ok_or_else(|| SqlError::unsupported(format!("{value} needs a query")))?;
-            Ok(Computed { expr: value.expr, data_type: value.data_type, column })
+            Ok(Computed {
+                expr: value.expr,
+                data_type: value.data_type,
+                column,
+                accesses: StateAccess::within(&query.targets[0]),
+            })
         })
     }
 

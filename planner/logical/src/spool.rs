@@ -37,12 +37,14 @@ pub struct StoredRows {
     pub parts: BTreeMap<usize, Arc<dyn TableProvider>>,
     /// The rows that a query reads in place of FROM.
     pub input: Option<Arc<dyn TableProvider>>,
+    /// Whether the plans are only shown, so that no part has run.
+    pub is_explained: bool,
 }
 
 impl StoredRows {
     #[must_use]
     pub fn with_input(&self, input: Arc<dyn TableProvider>) -> Self {
-        Self { parts: self.parts.clone(), input: Some(input) }
+        Self { input: Some(input), ..self.clone() }
     }
 }
 

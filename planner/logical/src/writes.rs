@@ -1,22 +1,34 @@
 //! Binds a statement that writes or locks rows, and plans its queries one by one.
 
+use std::sync::Arc;
+
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::arbiters::arbiters;
+use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::output::OutputQuery;
-use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup};
+use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup, ConflictKey};
 use meridian_planner_binder::tree::Query;
 use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::catalog::Table;
 use sqlparser::ast;
 
 use crate::lower::Lowering;
-use crate::plan::{Planned, Planning, with_order_of_keys};
+use crate::plan::{Assignment, Planned, Planning, with_order_of_keys};
 use crate::spool::StoredRows;
 
 impl Planning<'_> {
+    pub fn bind_write(&self, syntax: WriteSyntax<'_>) -> Result<BoundStatement, SqlError> {
+        match syntax {
+            WriteSyntax::Insert(insert) => self.bind_insert(insert),
+            WriteSyntax::Other(write) => self.bind_statement(&write.tree),
+        }
+    }
+
     pub fn bind_statement(&self, statement: &ast::Statement) -> Result<BoundStatement, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_statement(targets, statement)))
     }
@@ -29,8 +41,13 @@ impl Planning<'_> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_cells(targets, insert, values)))
     }
 
-    pub fn bind_table_rows(&self, table: &Table, query: &ast::Query) -> Result<OutputQuery, SqlError> {
+    pub fn bind_table_rows(&self, table: &Arc<Table>, query: &ast::Query) -> Result<BoundStatement, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_table_rows(targets, table, query)))
+    }
+
+    /// The names of the keys whose conflicts an ON CONFLICT clause handles.
+    pub fn arbiters(&self, table: &Table, key: &ConflictKey) -> Result<Vec<String>, SqlError> {
+        arbiters(table, key, &|text| self.bind_value(text, table, Assignment::to(Clause::Argument, &[])))
     }
 
     pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<Planned, SqlError> {

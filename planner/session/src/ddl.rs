@@ -26,6 +26,7 @@ mod template;
 mod databases;
 mod extensions;
 mod stored_settings;
+mod truncate;
 
 use std::sync::Arc;
 

@@ -35,15 +35,15 @@ impl Session {
             | Statement::Insert(_)
             | Statement::Change(_)
             | Statement::Merge(_)
-            | Statement::Steps(_) => Box::pin(self.write(statement, parameters, cancel)).await,
+            | Statement::Steps(_) => Box::pin(self.dml().write(statement, parameters, cancel)).await,
             Statement::Truncate { names, only, cascade, restarts } => {
                 Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
             }
             Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
             Statement::Comment { on, text } => self.comment(on, text, cancel).await,
             Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
-            Statement::CopyFrom(copy) => self.copy_from(copy, cancel).await,
-            Statement::CopyTo(copy) => self.copy_to(copy, cancel).await,
+            Statement::CopyFrom(copy) => self.dml().copy_from(copy, cancel).await,
+            Statement::CopyTo(copy) => self.dml().copy_to(copy, cancel).await,
             Statement::CreateTable(create) => Box::pin(self.create_table(create, cancel)).await,
             Statement::CreateTableAs(create) => Box::pin(self.create_table_as(create, parameters, cancel)).await,
             Statement::DropTable { names, if_exists, cascade } => {
@@ -73,7 +73,9 @@ impl Session {
             Statement::Fetch { name, direction, moves } => self.fetch(name, *direction, *moves, cancel).await,
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
-            Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
+            Statement::SetConstraints { names, defers } => {
+                Box::pin(self.dml().set_constraints(names, *defers, cancel)).await
+            }
             Statement::LockTables(lock) => Box::pin(self.lock_tables(lock, cancel)).await,
             Statement::CreateExtension { name, if_not_exists, schema } => {
                 Box::pin(self.create_extension(name, *if_not_exists, schema.as_deref(), cancel)).await

@@ -1,22 +1,25 @@
-//! Statements that write or lock rows: INSERT, COPY, UPDATE, DELETE, MERGE, TRUNCATE and SELECT ... FOR UPDATE.
+//! Statements that write or lock rows: INSERT, COPY, UPDATE, DELETE, MERGE and SELECT ... FOR UPDATE. A
+//! [`executor::WriteExecutor`] runs them from their bound form, within the transaction of a session. It knows no DDL,
+//! and reaches triggers and functions only through [`routine_host::RoutineHost`].
 
-pub(crate) mod copy_condition;
-mod checks;
+pub(crate) mod table_keys;
+mod copy_condition;
+mod after_events;
+pub(crate) mod write_state;
+pub(crate) mod routine_host;
+pub(crate) mod executor;
 pub(crate) mod write_context;
 mod returning;
 pub(crate) mod update_delete;
 pub(crate) mod rows;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
-mod values;
+mod triggers;
+mod check_option;
 pub(crate) mod insert;
-pub(crate) mod bound_rows;
-pub(crate) mod insert_run;
-pub(crate) mod insert_batch;
 mod locking;
 mod merge;
 mod writable_ctes;
-mod write_statement;
+pub(crate) mod write_statement;
 pub(crate) mod copy;
 pub(crate) mod copy_points;
-mod truncate;

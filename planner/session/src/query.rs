@@ -22,13 +22,15 @@ use meridian_planner_catalog::statement_catalog::{Overlay, Past, StatementCatalo
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::row_expressions::constant_of;
+use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{Options, has_joins, prepare};
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::survey_tables;
-use meridian_planner_syntax::statement::Query;
+use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
@@ -36,7 +38,8 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::dispatch::or_texts;
+use crate::dispatch::{Described, or_texts};
+use crate::dml::write_statement::syntax_of;
 use crate::plan_cache::has_join;
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::session::Session;
@@ -51,6 +54,8 @@ pub(crate) struct PlannedQuery {
     pub plan: Arc<dyn ExecutionPlan>,
     /// Whether the plan came from the plan cache.
     pub was_kept: bool,
+    /// Whether the query has row locks, as within a view. The plan would not take them, and must not run.
+    pub locks_rows: bool,
 }
 
 impl Session {
@@ -179,6 +184,24 @@ impl Session {
         self.describing(|session, catalog| analyse(session.planning(catalog), query, known)).await
     }
 
+    pub(crate) fn describe_write(
+        &self,
+        catalog: &StatementCatalog,
+        statement: &Statement,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let planning = self.planning(catalog).with_types(known);
+        let bound = planning.bind_write(syntax_of(statement)?)?;
+        let mut known = known.to_vec();
+        bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
+        learn_of(&planning, &mut known);
+        let Some((rows, width)) = bound.main.result() else { return Ok((or_texts(known), None)) };
+        let planned = planning.output(rows, &StoredRows::default())?;
+        let mut columns = traced_columns(&planned.plan, planned.columns);
+        columns.truncate(width);
+        Ok((or_texts(known), Some(columns)))
+    }
+
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
     /// `WHERE oid = $1`, and some send the value only as an `oid`.
     pub fn oid_parameters(&self, query: &Query) -> Result<Vec<usize>, SqlError> {
@@ -221,7 +244,10 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        let PlannedQuery { columns, plan, locks_rows, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        if locks_rows {
+            return Box::pin(self.dml().run_query(query, parameters, cancel)).await;
+        }
         let schema = plan.schema();
         let mut rows = self.start_plan(plan, None, cancel).await?.fuse();
         match rows.next().await {
@@ -343,7 +369,7 @@ impl Session {
         if let Some(shape) = new {
             self.gateway.plans.keep(asked, shape, &template);
         }
-        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_kept }))
+        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_kept, locks_rows: false }))
     }
 
     pub(crate) async fn plan_by(
@@ -354,16 +380,16 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
-        let (plan, columns) = {
+        let (locks_rows, plan, columns) = {
             let planning = Planning::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
             let planned = planning.query(query)?;
             let columns = traced_columns(&planned.plan, planned.columns.clone());
             check(cancel)?;
-            (planning.optimize(planned)?, columns)
+            (planned.locks_rows, planning.optimize(planned)?, columns)
         };
         check(cancel)?;
         let plan = self.physical(&plan, cancel).await?;
-        Ok(PlannedQuery { columns, plan, was_kept: false })
+        Ok(PlannedQuery { columns, plan, was_kept: false, locks_rows })
     }
 
     pub(crate) async fn physical(
@@ -418,8 +444,7 @@ impl Session {
         let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
         let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
         let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
-        let evaluate =
-            |(expr, sql_type): (&ast::Expr, &SqlType)| crate::dml::rows::constant_of(&planning, expr, sql_type);
+        let evaluate = |(expr, sql_type): (&ast::Expr, &SqlType)| constant_of(&planning, expr, sql_type);
         arguments.iter().zip(types).map(evaluate).collect()
     }
 }

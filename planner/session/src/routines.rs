@@ -14,6 +14,7 @@ mod distributed;
 mod invoke;
 mod reach;
 mod triggers;
+mod for_writes;
 mod overloads;
 mod dependents;
 mod define;
@@ -21,4 +22,3 @@ mod define_trigger;
 
 pub(crate) use self::dependents::qualify_calls;
 pub(crate) use self::state::Code;
-pub(crate) use self::triggers::{CheckerCode, Write};

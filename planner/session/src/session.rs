@@ -32,10 +32,11 @@ use meridian_proto::{CatalogVersion, DatabaseId, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
-pub use crate::dml::bound_rows::Bound;
 use crate::dml::copy::CopyState;
 pub use crate::dml::copy_points::{Rejected, is_about_row};
-pub use crate::dml::insert_batch::BatchValues;
+pub use crate::dml::executor::WriteExecutor;
+pub use crate::dml::insert::batch::BatchValues;
+pub use crate::dml::insert::bound_rows::Bound;
 use crate::query::cursors::Cursors;
 use crate::query::explain::Watched;
 use crate::routines::Code;

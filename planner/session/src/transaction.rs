@@ -255,10 +255,10 @@ impl Session {
         open.settle();
         let has_ddl = !open.ddl.is_empty() || open.workspace.is_some() || !open.overlay.dropped_chunks.is_empty();
         if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
-            return self.end_run(true).await;
+            return self.dml().end_run(true).await;
         }
-        self.end_run(false).await?;
-        Box::pin(self.check_deferred(true, &CancellationToken::new())).await?;
+        self.dml().end_run(false).await?;
+        Box::pin(self.dml().check_deferred(true, &CancellationToken::new())).await?;
         Box::pin(self.act_on_commit()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;

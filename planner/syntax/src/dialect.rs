@@ -240,7 +240,7 @@ impl Dialect for Postgres {
 
     /// ON is reserved: it begins the ON CONFLICT of an INSERT whose SELECT has no FROM.
     fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        *keyword != Keyword::ON
+        !matches!(keyword, Keyword::ON | Keyword::FOR)
             && (self.like.is_column_alias(keyword, parser) || is_bare_label(parser, parser.index() - 1))
     }
 

@@ -69,3 +69,14 @@ async fn a_client_that_goes_away_in_the_middle_leaves_nothing() {
     assert_eq!(sql.copy("COPY t FROM STDIN", "1\n").await.unwrap(), 1);
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "1");
 }
+
+#[tokio::test]
+async fn a_row_may_refer_to_one_of_a_later_batch() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t, note text)").await;
+    let rows = |count| (1..=count).map(|id| format!("{id}\t20000\t{id:>80}\n")).collect::<Vec<_>>().concat();
+    assert_eq!(sqlstate_of(&sql.copy("COPY t FROM STDIN", &rows(9)).await.unwrap_err()), "23503");
+    assert_eq!(sql.copy("COPY t FROM STDIN", &rows(20_000)).await.unwrap(), 20_000);
+    assert_eq!(sql.one("SELECT count(*) FROM t").await, "20000");
+}

@@ -6,10 +6,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::common::{Cluster, Judge, Node, Postgres, Sql, record_script, run_script};
+use crate::common::{Cluster, Judge, Node, Postgres, Sql, WriteMode, record_script, run_script, run_writes_together};
 
 const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
 const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
+/// The files that are mainly about writes.
+const WRITES: &str = "after_events assignments bound_writes changes code_within_parts consecutive_inserts earlier_rows \
+    equal_rows ordered_defaults referential_actions shared_ctes targets triggers updatable_views upserts write_names";
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {
@@ -31,6 +34,27 @@ async fn three_nodes_with_fresh_chunks() {
 #[tokio::test]
 async fn three_nodes_with_compressed_chunks() {
     run_all(Cluster::start(1, 3).access[0].sql_port(), true).await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: a long run"]
+async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
+    let node = Node::start();
+    let mut differences = Vec::new();
+    for Scenario { name, text, answers_path } in scenarios() {
+        if !WRITES.split(' ').any(|listed| listed == name) {
+            continue;
+        }
+        let answers = std::fs::read_to_string(answers_path).unwrap();
+        for mode in [WriteMode::Transaction, WriteMode::Batch, WriteMode::Routine] {
+            let ours = node.connect().await;
+            ours.run(SETUP).await;
+            let wrong = run_writes_together(&ours, mode, &text, &answers).await;
+            differences.extend(wrong.iter().map(|line| format!("{name}.sql:{line}")));
+            ours.run(TEARDOWN).await;
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[tokio::test]

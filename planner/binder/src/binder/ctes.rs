@@ -31,7 +31,7 @@ impl Binder<'_> {
             return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place_of(again.alias.name.span)));
         }
         let mut unbound: Vec<&ast::Cte> = with.cte_tables.iter().collect();
-        let sees_later = with.recursive && self.statement.is_some();
+        let sees_later = with.recursive && self.statement.is_some() && !self.is_in_view();
         while !unbound.is_empty() {
             let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
             if sees_later {

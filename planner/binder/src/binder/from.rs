@@ -94,9 +94,11 @@ impl Binder<'_> {
     ) -> Result<(Vec<Field>, Source)> {
         let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
         let catalog = self.catalog;
+        let is_written = std::mem::take(&mut self.writes_first_relation);
         let found = match cte {
             Some(found) => found,
-            None => match catalog.relation(name)? {
+            None => match if is_written { catalog.definition(name)? } else { catalog.relation(name)? } {
+                Found::View(view) if is_written => self.view_for_write(view)?,
                 Found::View(view) => self.view(view)?,
                 Found::Table(table) => {
                     let sample = sample.map(|sample| self.sample(sample)).transpose()?;
@@ -121,34 +123,25 @@ impl Binder<'_> {
         self.argument_of(percent, &Type::Float8, "TABLESAMPLE")
     }
 
-    /// A view's columns keep the types that they had at CREATE.
     fn view(&mut self, view: View<'_>) -> Result<(Vec<Field>, Source)> {
         let query = self.query_of_view(&view)?;
-        let column = |(declared, found): (Field, Field)| {
-            let is_kept = is_allowed(&found.of, &declared.of, Context::Assignment) && !is_held_as(&found, &declared);
-            if is_kept { Field { typmod: None, ..declared } } else { Field { name: declared.name, ..found } }
-        };
-        let columns: Vec<Field> = view.columns.into_iter().zip(query.columns()).map(column).collect();
         let level = self.level();
         level.query.volatility = level.query.volatility.max(query.volatility);
-        let names = columns.iter().map(|column| column.name.clone()).collect();
-        Ok((columns, Source::View { name: view.name, names, query, is_barrier: view.is_barrier }))
+        self.locks_rows |= query.locks_rows;
+        Ok(relation_of_view(&view, query))
     }
 
     fn query_of_view(&mut self, view: &View<'_>) -> Result<Arc<Query>> {
         let key = (view.name.schema.clone(), view.name.name.clone());
         match self.views.insert(key.clone(), None) {
             Some(Some(query)) => return Ok(self.keep_view(key, query)),
-            Some(None) => {
-                let message = format!("infinite recursion detected in rules for relation \"{}\"", view.name.name);
-                return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
-            }
+            Some(None) => return Err(endless_view(&view.name)),
             None => {}
         }
         let (tree, mut parameters) = (parse_query_text(&view.query)?, Parameters::default());
         let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
         inner.views = std::mem::take(&mut self.views);
-        let query = inner.query(&tree);
+        let query = self.within_view(&mut inner, &view.name, &tree);
         self.views = inner.views;
         Ok(self.keep_view(key, Arc::new(query.map_err(SqlError::without_place)?)))
     }
@@ -162,6 +155,22 @@ impl Binder<'_> {
         self.views.insert(key, Some(Arc::clone(&query)));
         query
     }
+}
+
+/// A view's columns keep the types that they had at CREATE.
+pub(super) fn relation_of_view(view: &View<'_>, query: Arc<Query>) -> (Vec<Field>, Source) {
+    let column = |(declared, found): (Field, Field)| {
+        let is_kept = is_allowed(&found.of, &declared.of, Context::Assignment) && !is_held_as(&found, &declared);
+        if is_kept { Field { typmod: None, ..declared } } else { Field { name: declared.name, ..found } }
+    };
+    let columns: Vec<Field> = view.columns.iter().cloned().zip(query.columns()).map(column).collect();
+    let names = columns.iter().map(|column| column.name.clone()).collect();
+    (columns, Source::View { name: view.name.clone(), names, query, is_barrier: view.is_barrier })
+}
+
+pub(super) fn endless_view(name: &Name) -> SqlError {
+    let message = format!("infinite recursion detected in rules for relation \"{}\"", name.name);
+    SqlError::new(INVALID_OBJECT_DEFINITION, message)
 }
 
 /// Whether the catalog's type for a view's column describes what its query gives. It knows only the types of tables.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::statements::insert::{Insert, InsertColumns, InsertSource};
+use meridian_planner_syntax::statements::insert::{ConflictTarget, Insert, InsertColumns, InsertSource};
 use meridian_planner_syntax::statements::update_delete::WriteTarget;
+use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::GENERATED_ALWAYS;
 use sqlparser::ast;
@@ -12,12 +13,13 @@ use sqlparser::ast;
 use super::Binder;
 use super::clause::Clause;
 use super::errors::syntax;
-use super::parts::reader_of;
-use super::targets::{NewValue, null};
+use super::ordered_defaults::omitted;
+use super::scope::with_volatility;
+use super::targets::{NewValue, assigned_twice, null};
 use crate::Result;
-use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
-use crate::statement::{BoundConflict, BoundInsert, BoundSource, ConflictUpdate};
-use crate::table_columns::{listed_twice, position_of, visible_count, why_generated};
+use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, insert_targets, reader_of, references};
+use crate::statement::{BoundConflict, BoundInsert, BoundSource, ConflictKey, ConflictUpdate};
+use crate::table_columns::{listed_twice, visible_count, why_generated};
 use crate::tree::{Expr, Query, Source};
 use crate::types::{Field, Type};
 
@@ -25,10 +27,12 @@ use crate::types::{Field, Type};
 const EXCLUDED: usize = 1;
 const PAIR: usize = 2;
 
+const VERB: &str = "insert into";
+
 impl Binder<'_> {
     /// `usage` is that of the columns of RETURNING.
     pub(super) fn insert(&mut self, insert: &Insert, usage: ColumnUse) -> Result<BoundInsert> {
-        let table = self.state().targets.target(&insert.target.name)?;
+        let table = self.find_target(&insert.target.name, VERB)?;
         let (source, given) = match &insert.source {
             InsertSource::Values(values, with) => self.in_scope(|binder| {
                 with.iter().try_for_each(|with| binder.ctes(with, true))?;
@@ -40,16 +44,27 @@ impl Binder<'_> {
                 (BoundSource::Query(rows), given)
             }
         };
-        let update = insert.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
-        if update.is_some() || insert.returning.is_some() {
+        if insert.conflict.is_some() || insert.returning.is_some() {
             // The session supplies the rows, so there is no scan.
             self.add_table(&insert.target, &table, Arc::new(()))?;
         }
-        let update = update.map(|update| self.conflict_update(&insert.target, &table, update)).transpose()?;
-        let conflict =
-            insert.conflict.as_ref().map(|conflict| BoundConflict { target: conflict.target.clone(), update });
+        let mut conflict = None;
+        if let Some(written) = &insert.conflict {
+            let key = self.conflict_key(&written.target).map_err(SqlError::without_place)?;
+            self.state().reads_target |= !matches!(key, ConflictKey::Any);
+            let update = written.update.as_ref().map(|update| self.conflict_update(&insert.target, &table, update));
+            conflict = Some(BoundConflict { key, update: update.transpose()? });
+        }
         let returning = insert.returning.as_ref().map(|items| self.returning(&table, items, usage)).transpose()?;
-        Ok(BoundInsert { table, given, source, conflict, returning })
+        Ok(BoundInsert {
+            table,
+            access: self.target_access(),
+            checks: self.view_checks(),
+            given,
+            source,
+            conflict,
+            returning,
+        })
     }
 
     /// The rows of a query for a table, and the positions of their columns.
@@ -59,7 +74,7 @@ impl Binder<'_> {
         columns: &InsertColumns,
         mut query: Query,
     ) -> Result<(OutputQuery, Vec<usize>)> {
-        let mut given = listed_positions(table, columns, query.names.len(), |_| false)?;
+        let mut given = self.listed_positions(table, columns, query.names.len(), |_| false)?;
         if !columns.are_whole() {
             // These clauses refer to the select list by position.
             if !query.order.is_empty() || query.distinct.is_some() || query.groups.is_some() {
@@ -69,6 +84,16 @@ impl Binder<'_> {
             let values = self.inserted_row(table, columns, query.targets.drain(..).map(Some).collect())?;
             (given, query.targets) = values.into_iter().filter_map(|new| Some((new.position, new.value?))).unzip();
             query.names.truncate(given.len());
+        }
+        // With these clauses, the select list is also evaluated for rows that are not inserted.
+        if query.distinct.is_none() && query.groups.is_none() && query.offset.is_none() && query.order.is_empty() {
+            let defaults = self.interfering_defaults(table, omitted(table, &given), query.targets.iter())?;
+            for default in defaults.into_iter().flatten() {
+                let name = table.schema.columns[default.position].name.clone();
+                insert_targets(&mut query, given.len(), vec![(name, default.value.unwrap_or_else(null))]);
+                given.push(default.position);
+                query = with_volatility(query);
+            }
         }
         let fields = self.fields_at(table, given.iter().copied());
         Ok((self.assigned_to(query, fields)?, given))
@@ -81,7 +106,7 @@ impl Binder<'_> {
         columns: &InsertColumns,
         cells: Vec<Option<Expr>>,
     ) -> Result<Vec<NewValue>> {
-        let positions = listed_positions(table, columns, cells.len(), |index| cells[index].is_none())?;
+        let positions = self.listed_positions(table, columns, cells.len(), |index| cells[index].is_none())?;
         let mut values = Vec::with_capacity(cells.len());
         for (index, (position, cell)) in positions.into_iter().zip(cells).enumerate() {
             match columns.listed.get(index).filter(|column| !column.path.is_empty()) {
@@ -96,6 +121,20 @@ impl Binder<'_> {
         Ok(values)
     }
 
+    fn conflict_key(&mut self, target: &ConflictTarget) -> Result<ConflictKey> {
+        let (parts, condition) = match target {
+            ConflictTarget::Any => return Ok(ConflictKey::Any),
+            ConflictTarget::Constraint(name) => return Ok(ConflictKey::Constraint(name.clone())),
+            ConflictTarget::Parts(parts, condition) => (parts, condition),
+        };
+        self.level().clause = Clause::IndexExpression;
+        let targets = parts.iter().map(|part| self.expr(&parse_expression(part)?)).collect::<Result<_>>()?;
+        let condition = condition.as_ref().map(|text| self.condition(&parse_expression(text)?, Clause::IndexPredicate));
+        let mut key = Query { names: parts.clone(), targets, condition: condition.transpose()?, ..Query::default() };
+        self.expand_target(&mut key);
+        Ok(ConflictKey::Inferred(Box::new(key)))
+    }
+
     fn conflict_update(
         &mut self,
         target: &WriteTarget,
@@ -107,6 +146,9 @@ impl Binder<'_> {
         self.fill_defaults(table, &mut values)?;
         let condition = update.selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
         let (mut rows, assigned) = self.new_values(table, values, condition)?;
+        let query = Arc::make_mut(&mut rows.query);
+        self.expand_target(query);
+        self.state().written_view.iter().for_each(|view| view.expand(query, EXCLUDED));
         let width = table.schema.columns.len();
         let mut inputs: Vec<_> = references(TARGET, width).chain(references(EXCLUDED, width)).collect();
         if !rows.is_scalar() {
@@ -116,39 +158,51 @@ impl Binder<'_> {
         self.level().items.truncate(EXCLUDED);
         Ok(ConflictUpdate { assigned, rows: OutputQuery { inputs: Some(inputs), ..rows } })
     }
-}
 
-/// The position in the table for each of `width` values. Generated columns take only DEFAULT.
-pub(super) fn listed_positions(
-    table: &Table,
-    columns: &InsertColumns,
-    width: usize,
-    is_default: impl Fn(usize) -> bool,
-) -> Result<Vec<usize>> {
-    let mut positions = Vec::with_capacity(width);
-    for column in &columns.listed {
-        let position = position_of(table, &column.name)?;
-        let earlier = positions.iter().position(|known| *known == position);
-        if earlier.is_some_and(|index| column.path.is_empty() || columns.listed[index].path.is_empty()) {
-            return Err(listed_twice(&column.name));
+    /// The position in the table for each of `width` values. Generated columns take only DEFAULT.
+    pub(super) fn listed_positions(
+        &mut self,
+        table: &Table,
+        columns: &InsertColumns,
+        width: usize,
+        is_default: impl Fn(usize) -> bool,
+    ) -> Result<Vec<usize>> {
+        let mut positions = Vec::with_capacity(width);
+        for column in &columns.listed {
+            let position = self.assigned_position(table, &column.name, VERB)?;
+            let earlier = positions.iter().position(|known| *known == position);
+            if earlier.is_some_and(|index| column.path.is_empty() || columns.listed[index].path.is_empty()) {
+                let is_same = earlier.is_some_and(|index| columns.listed[index].name == column.name);
+                return Err(if is_same { listed_twice(&column.name) } else { assigned_twice(&column.name) });
+            }
+            positions.push(position);
         }
-        positions.push(position);
-    }
-    if columns.listed.is_empty() {
-        positions.extend(0..visible_count(table).min(width));
-    }
-    if width > positions.len() {
-        return Err(syntax("INSERT has more expressions than target columns"));
-    }
-    if width < positions.len() {
-        return Err(syntax("INSERT has more target columns than expressions"));
-    }
-    for (index, position) in positions.iter().enumerate() {
-        let column = &table.schema.columns[*position];
-        if let Some(detail) = why_generated(table, column, columns.overrides).filter(|_| !is_default(index)) {
-            let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
-            return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
+        match &self.state().written_view {
+            _ if !columns.listed.is_empty() => {}
+            None => positions.extend(0..visible_count(table).min(width)),
+            Some(view) => {
+                for column in view.columns.iter().take(width) {
+                    let position = view.position_of(&column.field.name, VERB)?;
+                    if positions.contains(&position) {
+                        return Err(assigned_twice(&column.field.name));
+                    }
+                    positions.push(position);
+                }
+            }
         }
+        if width > positions.len() {
+            return Err(syntax("INSERT has more expressions than target columns"));
+        }
+        if width < positions.len() {
+            return Err(syntax("INSERT has more target columns than expressions"));
+        }
+        for (index, position) in positions.iter().enumerate() {
+            let column = &table.schema.columns[*position];
+            if let Some(detail) = why_generated(table, column, columns.overrides).filter(|_| !is_default(index)) {
+                let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
+                return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
+            }
+        }
+        Ok(positions)
     }
-    Ok(positions)
 }

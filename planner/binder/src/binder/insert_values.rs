@@ -10,8 +10,8 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::schema::Column;
 
 use super::clause::Clause;
-use super::insert::listed_positions;
 use super::literals::PARAMETERS_MAX;
+use super::ordered_defaults::omitted;
 use super::targets::NewValue;
 use super::{Binder, Parameter};
 use crate::Result;
@@ -35,7 +35,7 @@ impl Binder<'_> {
     ) -> Result<(BoundSource, Vec<usize>)> {
         self.level().clause = if values.rows == 1 { Clause::SingleRow } else { Clause::Values };
         let is_default = |index| (0..values.rows).all(|row| matches!(values.cell(row, index), Cell::Default));
-        let mut given = listed_positions(table, columns, values.width, is_default)?;
+        let mut given = self.listed_positions(table, columns, values.width, is_default)?;
         let part_count = self.state().parts.len();
         let mut cells = Vec::new();
         if columns.are_whole() {
@@ -49,6 +49,7 @@ impl Binder<'_> {
             }
         }
         if self.level().query.sets.is_empty() {
+            self.order_cells(table, &mut given, &mut cells, values.rows)?;
             return Ok((BoundSource::Values(Arc::clone(values), self.cell_groups(table, cells)?), given));
         }
         // A set makes a query of the row, with its constants.
@@ -57,6 +58,24 @@ impl Binder<'_> {
         let row = self.whole_cells(table, columns, values, 0)?;
         let (rows, given) = self.new_values(table, row, None)?;
         Ok((BoundSource::Query(rows), given))
+    }
+
+    /// PostgreSQL evaluates a single row in the table's order, and each of several rows before its defaults.
+    pub(super) fn order_cells(
+        &mut self,
+        table: &Table,
+        given: &mut Vec<usize>,
+        cells: &mut PlacedValues,
+        row_count: usize,
+    ) -> Result<()> {
+        let values = cells.iter().filter_map(|(_, new)| new.value.as_ref());
+        let Some(defaults) = self.interfering_defaults(table, omitted(table, given), values)? else { return Ok(()) };
+        for default in defaults {
+            cells.extend((0..row_count).map(|row| ((row, given.len()), default.clone())));
+            given.push(default.position);
+        }
+        cells.sort_by_key(|((row, _), new)| if row_count == 1 { new.position } else { *row });
+        Ok(())
     }
 
     fn whole_cells(

@@ -4,81 +4,145 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::object_name;
-use meridian_planner_syntax::statements::writes::applies_to;
+use meridian_planner_syntax::name::{Name, object_name};
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
 use sqlparser::ast;
 
 use super::Binder;
-use super::parts::reader_of;
-use crate::Result;
-use crate::output::{ColumnUse, OutputQuery, columns_of, is_uncorrelated};
-use crate::statement::{BoundLock, BoundOperation, RowWait};
-use crate::tree::{Expr, Node, Query, Source};
+use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncorrelated, reader_of};
+use crate::statement::{BoundLock, BoundOperation, TableAccess};
+use crate::tree::{Expr, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::Type;
+use crate::{Result, deeper};
 
 impl Binder<'_> {
-    /// Returns the query that reads the result.
-    pub(super) fn locked(&mut self, mut query: Query, locks: &[ast::LockClause]) -> Result<Query> {
-        check_lockable(&query, locks)?;
-        self.settle(&mut query, &|_| None)?;
-        let mut tables = Vec::new();
-        let mut locked = Vec::new();
-        let mut locked_columns = Vec::new();
-        for (index, relation) in query.relations.iter().enumerate() {
-            let name = match &relation.source {
-                _ if !locks.iter().any(|lock| applies_to(lock, &relation.alias)) => continue,
-                Source::Table { table, .. } => &table.name,
-                Source::View { name, .. } => name,
-                Source::Cte { .. } | Source::Part { .. } => continue,
-                _ => {
-                    return Err(SqlError::unsupported("FOR UPDATE of subqueries and functions is not supported")
-                        .with_hint("Name the tables: FOR UPDATE OF table."));
-                }
-            };
-            let table = self.state().targets.target(name)?;
-            // A transaction that has dropped a column has locked the whole table.
-            if table.schema.columns.len() == relation.columns.len() {
-                locked_columns.extend(columns_of(index, &relation.columns));
-                locked.push(Arc::clone(&table));
-            }
-            tables.push(table);
+    /// Returns the query that reads the result. Outside of a [`crate::statement::BoundStatement`] it only has the locks.
+    pub(super) fn locked(&mut self, query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
+        // Releases have stored views with locks that cannot be taken.
+        let unlocked = self.is_in_view().then(|| query.clone());
+        let locked = with_locks(query, clauses).and_then(|query| {
+            self.locks_rows = true;
+            if self.statement.is_some() { self.lock_part(query) } else { Ok(query) }
+        });
+        locked.or_else(|error| unlocked.ok_or(error))
+    }
+
+    fn lock_part(&mut self, mut query: Query) -> Result<Query> {
+        if !is_uncorrelated(&query) {
+            return Err(not_allowed("a reference to an outer query"));
         }
-        let wait = match locks.iter().find_map(|lock| lock.nonblock.as_ref()) {
-            None => RowWait::Wait,
-            Some(ast::NonBlock::Nowait) => RowWait::Fail,
-            Some(ast::NonBlock::SkipLocked) => RowWait::Skip,
-        };
+        self.settle(&mut query, &|_| None)?;
+        let locks = std::mem::take(&mut query.locks);
+        let wait = locks.iter().map(|lock| lock.wait).max().unwrap_or(RowWait::Wait);
         let window = if wait == RowWait::Skip { take_window(&mut query) } else { None };
         let columns = query.columns();
-        let mut rows = OutputQuery::new(query, ColumnUse::Internal);
-        rows.insert(columns.len(), locked_columns, ColumnUse::External);
-        let is_shared = locks.iter().all(|lock| matches!(lock.lock_type, ast::LockType::Share));
-        let lock = BoundLock { rows, width: columns.len(), tables, locked, window, is_shared, wait };
+        let mut relations = std::mem::take(&mut query.relations);
+        let mut lock = BoundLock {
+            rows: OutputQuery::new(query, ColumnUse::Internal),
+            width: columns.len(),
+            tables: Vec::new(),
+            locked: Vec::new(),
+            window,
+            is_shared: locks.iter().all(|lock| lock.is_shared),
+            wait,
+        };
+        for RowLock { relation, .. } in locks {
+            let stored = self.stored_columns(relation, &mut relations[relation], &[], &mut lock)?;
+            lock.rows.insert(lock.rows.uses.len(), stored, ColumnUse::External);
+        }
+        Arc::make_mut(&mut lock.rows.query).relations = relations;
         let index = self.add_part(BoundOperation::Lock(Box::new(lock)), true);
         Ok(reader_of(columns, Source::Part { index, query: None }))
     }
+
+    /// Adds the tables of a relation to a lock, and returns their columns. A view or subquery is made to pass them on.
+    fn stored_columns(
+        &mut self,
+        index: usize,
+        relation: &mut Relation,
+        views: &[Name],
+        lock: &mut BoundLock,
+    ) -> Result<Vec<(String, Expr)>> {
+        let mut views = views.to_vec();
+        let query = match &mut relation.source {
+            Source::Table { table, .. } => {
+                let table = self.state().targets.target(&table.name)?;
+                let access = TableAccess { within: self.state().enclosing_view.clone(), views, is_read: false };
+                lock.tables.push((Arc::clone(&table), access));
+                // A transaction that has dropped a column has locked the whole table.
+                if table.schema.columns.len() != relation.columns.len() {
+                    return Ok(Vec::new());
+                }
+                lock.locked.push(table);
+                return Ok(columns_of(index, &relation.columns));
+            }
+            Source::View { name, query, .. } => {
+                views.push(name.clone());
+                Arc::make_mut(query)
+            }
+            Source::Query(query) => Arc::make_mut(query),
+            _ => return Ok(Vec::new()),
+        };
+        check_lockable(query)?;
+        // The marker of the whole row keeps its position.
+        let mut added = vec![("row".to_owned(), Expr::new(Node::Constant(true.into()), Type::Bool))];
+        for (index, inner) in query.relations.iter_mut().enumerate() {
+            added.extend(deeper(|| self.stored_columns(index, inner, &views, lock))?);
+        }
+        let width = relation.columns.len();
+        relation.has_marker = false;
+        relation.columns.extend(added.iter().map(|(name, value)| value.field(name)));
+        insert_targets(query, width, added);
+        Ok(columns_of(index, &relation.columns).split_off(width + 1))
+    }
 }
 
-fn check_lockable(query: &Query, locks: &[ast::LockClause]) -> Result<()> {
+/// A relation that several clauses cover gets the strongest lock and the least patience.
+fn with_locks(mut query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
+    check_lockable(&query)?;
+    for ast::LockClause { lock_type, of, nonblock } in clauses {
+        let alias = of.as_ref().map(object_name).transpose()?.map(|name| name.name);
+        if let Some(alias) = alias.as_ref().filter(|alias| query.relations.iter().all(|known| known.alias != **alias)) {
+            let message = format!("relation \"{alias}\" in FOR UPDATE clause not found in FROM clause");
+            return Err(SqlError::new(UNDEFINED_TABLE, message));
+        }
+        let is_shared = *lock_type == ast::LockType::Share;
+        let wait = match nonblock {
+            None => RowWait::Wait,
+            Some(ast::NonBlock::SkipLocked) => RowWait::Skip,
+            Some(ast::NonBlock::Nowait) => RowWait::Fail,
+        };
+        for (index, relation) in query.relations.iter().enumerate() {
+            match relation.source {
+                _ if alias.as_ref().is_some_and(|alias| *alias != relation.alias) => continue,
+                Source::Table { .. } | Source::View { .. } | Source::Query(_) => {}
+                Source::Functions { .. } if alias.is_some() => return Err(not_allowed("a function")),
+                Source::Values(_) => return Err(not_allowed("VALUES")),
+                _ => continue,
+            }
+            match query.locks.iter_mut().find(|lock| lock.relation == index) {
+                Some(lock) => {
+                    *lock = RowLock { is_shared: is_shared && lock.is_shared, wait: wait.max(lock.wait), ..*lock }
+                }
+                None => query.locks.push(RowLock { relation: index, is_shared, wait }),
+            }
+        }
+    }
+    Ok(query)
+}
+
+fn check_lockable(query: &Query) -> Result<()> {
     let obstacles = [
         (query.relations.iter().any(|relation| matches!(relation.source, Source::Set(_))), "UNION/INTERSECT/EXCEPT"),
         (query.distinct.is_some(), "DISTINCT clause"),
         (query.groups.as_ref().is_some_and(|groups| !groups.keys.is_empty()), "GROUP BY clause"),
         (query.groups.is_some(), "aggregate functions"),
-        (!is_uncorrelated(query), "a reference to an outer query"),
     ];
-    if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-        return Err(SqlError::unsupported(format!("FOR UPDATE is not allowed with {obstacle}")));
-    }
-    for name in locks.iter().filter_map(|lock| lock.of.as_ref()) {
-        let name = object_name(name)?.name;
-        if query.relations.iter().all(|relation| relation.alias != name) {
-            let message = format!("relation \"{name}\" in FOR UPDATE clause not found in FROM clause");
-            return Err(SqlError::new(UNDEFINED_TABLE, message));
-        }
-    }
-    Ok(())
+    obstacles.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, obstacle)| Err(not_allowed(obstacle)))
+}
+
+fn not_allowed(obstacle: &str) -> SqlError {
+    SqlError::unsupported(format!("FOR UPDATE is not allowed with {obstacle}"))
 }
 
 fn take_window(query: &mut Query) -> Option<OutputQuery> {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::insert::InsertColumns;
 use meridian_planner_syntax::statements::update_delete::{WriteTarget, foreign_form};
 use meridian_proto::catalog::Table;
@@ -15,9 +16,10 @@ use super::literals::integer;
 use super::operators::and;
 use super::scope::with_volatility;
 use crate::Result;
+use crate::catalog::Found;
 use crate::output::{ColumnUse, OutputQuery, TARGET, references};
 use crate::registry::{Implementation, Volatility};
-use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION};
+use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION, TableAccess};
 use crate::tree::{Case, ColumnRef, Expr, From, Join, JoinKind, Node, Test};
 use crate::types::Type;
 
@@ -43,7 +45,12 @@ struct ActionChoice {
 
 impl Binder<'_> {
     pub(super) fn merge_statement(&mut self, merge: &ast::Merge) -> Result<BoundMerge> {
-        let table = self.scan_target(&WriteTarget::of_factor(&merge.table)?)?;
+        let target = WriteTarget::of_factor(&merge.table)?;
+        if matches!(self.catalog.definition(&target.name), Ok(Found::View(_))) {
+            let message = format!("cannot execute MERGE on relation \"{}\"", target.name.name);
+            return Err(SqlError::unsupported(message).with_detail("MERGE takes no view as its target."));
+        }
+        let table = self.scan_target(&target, "merge into")?;
         let source = self.seeing(TARGET + 1, |binder| binder.factor(&merge.source))?;
         self.check_names(TARGET, TARGET + 1)?;
         let mut on = self.condition(&merge.on, Clause::JoinCondition)?;
@@ -81,10 +88,19 @@ impl Binder<'_> {
         changes.iter_mut().for_each(|change| change.rows.inputs = Some(inputs.clone()));
         let insert = |(rows, given)| {
             let source = BoundSource::Query(OutputQuery { inputs: Some(inputs.clone()), ..rows });
-            BoundInsert { table: Arc::clone(&table), given, source, conflict: None, returning: None }
+            BoundInsert {
+                table: Arc::clone(&table),
+                access: TableAccess::default(),
+                checks: Vec::new(),
+                given,
+                source,
+                conflict: None,
+                returning: None,
+            }
         };
         let unmatched = inserts.into_iter().map(insert).collect();
-        Ok(BoundMerge { table, join, matched: changes, unmatched, is_volatile })
+        let access = TableAccess { is_read: true, ..TableAccess::default() };
+        Ok(BoundMerge { table, access, join, matched: changes, unmatched, is_volatile })
     }
 
     fn merge_join(
@@ -158,7 +174,8 @@ impl Binder<'_> {
                 self.level().clause = Clause::SingleRow;
                 let cells =
                     values.rows[0].content.iter().map(|cell| self.value_or_default(cell)).collect::<Result<_>>()?;
-                let row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
+                let mut row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
+                self.order_calls(table, &mut row, true)?;
                 clauses.inserts.push(self.new_values(table, row, is_chosen)?);
             }
             _ => return Err(foreign_form()),

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statements::writes::writes_or_locks;
 use meridian_proto::SqlType;
+use sqlparser::ast;
 
 use super::Binder;
+use super::updatable_views::UpdatableView;
 use crate::catalog::TargetCatalog;
-use crate::output::{ColumnUse, OutputQuery, columns_of, is_uncorrelated};
+use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
 use crate::statement::{BoundOperation, BoundStatement, StatementPart};
-use crate::tree::{COPIED_RELATIONS_MAX, Cte, From, Query, Relation, Source};
-use crate::types::Field;
+use crate::tree::{COPIED_RELATIONS_MAX, Cte, Query, Source};
+use crate::{Result, deeper};
 
 pub(super) struct StatementState<'a> {
     pub targets: &'a dyn TargetCatalog,
@@ -17,30 +21,62 @@ pub(super) struct StatementState<'a> {
     pub shares_all_ctes: bool,
     pub parts: Vec<StatementPart>,
     pub cell_parameters: Vec<(usize, SqlType)>,
+    /// The view whose query is being bound.
+    pub enclosing_view: Option<Name>,
+    /// The target of the write at hand, if that is a view.
+    pub written_view: Option<Arc<UpdatableView>>,
+    /// Whether the write at hand reads a column of its target.
+    pub reads_target: bool,
 }
 
 impl<'a> Binder<'a> {
     pub(super) fn begin_statement(&mut self, targets: &'a dyn TargetCatalog, shares_all_ctes: bool) {
-        self.statement =
-            Some(StatementState { targets, shares_all_ctes, parts: Vec::new(), cell_parameters: Vec::new() });
+        self.statement = Some(StatementState {
+            targets,
+            shares_all_ctes,
+            parts: Vec::new(),
+            cell_parameters: Vec::new(),
+            enclosing_view: None,
+            written_view: None,
+            reads_target: false,
+        });
     }
 
     pub(super) fn state(&mut self) -> &mut StatementState<'a> {
         self.statement.as_mut().expect("writes are bound within a statement")
     }
 
+    /// Binds the query of a view with its own binder. Its row locks become parts of this statement.
+    pub(super) fn within_view<'v>(&mut self, inner: &mut Binder<'v>, name: &Name, tree: &ast::Query) -> Result<Query>
+    where
+        'a: 'v,
+    {
+        if let Some(statement) = &mut self.statement {
+            inner.begin_statement(statement.targets, writes_or_locks(tree));
+            inner.state().enclosing_view = Some(name.clone());
+            inner.state().parts = std::mem::take(&mut statement.parts);
+        }
+        let query = inner.query(tree);
+        if let Some(statement) = &mut self.statement {
+            statement.parts = std::mem::take(&mut inner.state().parts);
+        }
+        Ok(Query { locks_rows: inner.locks_rows, ..query? })
+    }
+
     pub(super) fn finish_statement(mut self, main: BoundOperation) -> BoundStatement {
         let mut parts = std::mem::take(&mut self.state().parts);
+        let mut after_main = Vec::new();
         if !parts.is_empty() {
-            let reader_counts = count_readers(&mut parts, &main);
+            let reader_counts = count_readers(&parts, &main);
             choose_stored(&mut parts, &reader_counts);
+            after_main = schedule(&mut parts, &main);
         }
-        BoundStatement { parts, main, cell_parameters: std::mem::take(&mut self.state().cell_parameters) }
+        BoundStatement { parts, main, after_main, cell_parameters: std::mem::take(&mut self.state().cell_parameters) }
     }
 
     pub(super) fn add_part(&mut self, operation: BoundOperation, is_stored: bool) -> usize {
         let parts = &mut self.state().parts;
-        parts.push(StatementPart { operation, is_stored, feeds_main: false });
+        parts.push(StatementPart { operation, is_stored, runs_first: false });
         parts.len() - 1
     }
 
@@ -78,31 +114,66 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// A query that returns one relation as it is.
-pub(super) fn reader_of(columns: Vec<Field>, source: Source) -> Query {
-    let (names, targets) = columns_of(0, &columns).into_iter().unzip();
-    let relations = vec![Relation { alias: String::new(), columns, source, has_marker: false }];
-    Query { relations, from: Some(From::Relation(0)), names, targets, ..Query::default() }
+fn parts_read_by(operation: &BoundOperation) -> Vec<usize> {
+    let mut read = Vec::new();
+    operation.visit_sources(&mut |source| {
+        if let Source::Part { index, .. } = source {
+            read.push(*index);
+        }
+    });
+    read
 }
 
-/// Counts the readers of each part, without CTEs that have no reader themselves.
-fn count_readers(parts: &mut [StatementPart], main: &BoundOperation) -> Vec<usize> {
+/// Counts the readers of each part, without queries that have no reader themselves.
+fn count_readers(parts: &[StatementPart], main: &BoundOperation) -> Vec<usize> {
     let mut counts = vec![0; parts.len()];
-    for reader in (0..=parts.len()).rev() {
-        let (earlier, rest) = parts.split_at_mut(reader);
-        let (operation, feeds_main) = match rest.first() {
-            None => (main, true),
-            Some(part) if counts[reader] == 0 && matches!(part.operation, BoundOperation::Query(_)) => continue,
-            Some(part) => (&part.operation, part.feeds_main),
-        };
-        operation.visit_sources(&mut |source| {
-            if let Source::Part { index, .. } = source {
-                counts[*index] += 1;
-                earlier[*index].feeds_main |= feeds_main;
-            }
-        });
+    parts_read_by(main).into_iter().for_each(|read| counts[read] += 1);
+    for (index, part) in parts.iter().enumerate().rev() {
+        if counts[index] > 0 || part.operation.writes() {
+            parts_read_by(&part.operation).into_iter().for_each(|read| counts[read] += 1);
+        }
     }
     counts
+}
+
+/// Marks the parts that run first, and returns [`BoundStatement::after_main`].
+fn schedule(parts: &mut [StatementPart], main: &BoundOperation) -> Vec<usize> {
+    let mut first = Vec::new();
+    parts_read_by(main).into_iter().for_each(|read| add_with_inputs(parts, read, &mut first));
+    let mut all = first.clone();
+    let read_count = first.len();
+    for index in (0..parts.len()).rev().filter(|index| parts[*index].operation.writes()) {
+        add_with_inputs(parts, index, &mut all);
+        if frees_keys(parts, index, main) {
+            add_with_inputs(parts, index, &mut first);
+        }
+    }
+    first.into_iter().for_each(|index| parts[index].runs_first = parts[index].is_stored);
+    all.into_iter().skip(read_count).filter(|index| parts[*index].is_stored).collect()
+}
+
+fn add_with_inputs(parts: &[StatementPart], index: usize, order: &mut Vec<usize>) {
+    if !order.contains(&index) {
+        deeper(|| {
+            parts_read_by(&parts[index].operation).into_iter().for_each(|read| add_with_inputs(parts, read, order))
+        });
+        order.push(index);
+    }
+}
+
+/// Whether a part is the only change of a table into which a later one inserts. Programs count on reusing its keys.
+/// The order shows in nothing but the unique violation that PostgreSQL reports.
+fn frees_keys(parts: &[StatementPart], index: usize, main: &BoundOperation) -> bool {
+    let BoundOperation::Change(change) = &parts[index].operation else { return false };
+    let mut is_refilled = false;
+    for (other, operation) in parts.iter().map(|part| &part.operation).chain([main]).enumerate() {
+        match operation {
+            _ if other == index || operation.table_uses().iter().all(|used| used.table.id != change.table.id) => {}
+            BoundOperation::Insert(insert) if insert.conflict.is_none() && other > index => is_refilled = true,
+            _ => return false,
+        }
+    }
+    is_refilled && change.table.constraints.iter().any(|constraint| constraint.key().is_some())
 }
 
 /// A CTE is stored if its copies could differ or be too many. One that reads varying rows varies itself.
@@ -110,6 +181,7 @@ fn choose_stored(parts: &mut [StatementPart], reader_counts: &[usize]) {
     let mut sizes: Vec<usize> = Vec::with_capacity(parts.len());
     for (part, readers) in parts.iter_mut().zip(reader_counts) {
         let mut size = 0;
+        part.is_stored &= *readers > 0 || part.operation.writes();
         if let BoundOperation::Query(rows) = &part.operation {
             if *readers > 0 {
                 part.operation.visit_sources(&mut |source| {
@@ -117,7 +189,7 @@ fn choose_stored(parts: &mut [StatementPart], reader_counts: &[usize]) {
                 });
             }
             let is_shared = *readers > 1 && (rows.query.may_vary || size * (readers - 1) > COPIED_RELATIONS_MAX);
-            part.is_stored = is_shared || part.is_stored && *readers > 0;
+            part.is_stored |= is_shared;
         }
         sizes.push(if part.is_stored { 0 } else { size });
     }

@@ -66,7 +66,7 @@ impl Binder<'_> {
             binder.check_groups()?;
             check_effects(&binder.level().query)
         })?;
-        if clauses.locks.is_empty() || self.statement.is_none() { Ok(query) } else { self.locked(query, clauses.locks) }
+        if clauses.locks.is_empty() { Ok(query) } else { self.locked(query, clauses.locks) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The entry points for statements that write or lock rows.
 
+use std::sync::Arc;
+
 use meridian_planner_syntax::statements::insert::{Insert, InsertColumns};
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::update_delete::ChangeClauses;
@@ -12,7 +14,7 @@ use super::clause::Clause;
 use crate::Result;
 use crate::catalog::TargetCatalog;
 use crate::output::{ColumnUse, OutputQuery};
-use crate::statement::{BoundInsert, BoundOperation, BoundStatement, CellGroup};
+use crate::statement::{BoundInsert, BoundOperation, BoundSource, BoundStatement, CellGroup, TableAccess};
 
 impl<'a> Binder<'a> {
     pub fn bind_statement(
@@ -49,7 +51,8 @@ impl<'a> Binder<'a> {
         self.begin_statement(targets, false);
         self.in_scope(|binder| {
             binder.level().clause = Clause::Values;
-            let cells = binder.computed_cells(&insert.table, &insert.given, values)?;
+            let mut cells = binder.computed_cells(&insert.table, &insert.given, values)?;
+            binder.order_cells(&insert.table, &mut insert.given.clone(), &mut cells, values.rows)?;
             binder.cell_groups(&insert.table, cells)
         })
     }
@@ -58,12 +61,22 @@ impl<'a> Binder<'a> {
     pub fn bind_table_rows(
         mut self,
         targets: &'a dyn TargetCatalog,
-        table: &Table,
+        table: &Arc<Table>,
         query: &ast::Query,
-    ) -> Result<OutputQuery> {
+    ) -> Result<BoundStatement> {
+        self.begin_statement(targets, writes_or_locks(query));
         let query = self.open_query(query, Clause::Select)?;
-        self.begin_statement(targets, false);
-        Ok(self.inserted_query(table, &InsertColumns::default(), query)?.0)
+        let (rows, given) = self.inserted_query(table, &InsertColumns::default(), query)?;
+        let insert = BoundInsert {
+            table: Arc::clone(table),
+            access: TableAccess::default(),
+            checks: Vec::new(),
+            given,
+            source: BoundSource::Query(rows),
+            conflict: None,
+            returning: None,
+        };
+        Ok(self.finish_statement(BoundOperation::Insert(insert.into())))
     }
 
     /// `usage` is that of the columns of RETURNING.

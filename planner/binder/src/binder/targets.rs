@@ -24,12 +24,13 @@ use super::{Binder, Purpose};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
 use crate::registry::Handle;
-use crate::statement::BoundReturning;
+use crate::statement::{BoundReturning, TableAccess, ViewCheck};
 use crate::table_columns::{position_of, visible_count, why_generated};
 use crate::tree::{self, ColumnRef, Expr, Node, Query, Source, Sublink};
 use crate::types::{Field, Type};
 
 /// The new value of a column.
+#[derive(Clone)]
 pub(super) struct NewValue {
     pub position: usize,
     /// `None` for DEFAULT.
@@ -47,17 +48,28 @@ impl Binder<'_> {
         bound
     }
 
-    /// Adds the target as a relation that is scanned. No CTE hides it.
-    pub(super) fn scan_target(&mut self, target: &WriteTarget) -> Result<Arc<Table>> {
+    /// Begins a write, and finds its table. No CTE hides it. `verb` words the error for a view that takes no writes.
+    pub(super) fn find_target(&mut self, name: &Name, verb: &str) -> Result<Arc<Table>> {
         let targets = self.state().targets;
-        let table = targets.target(&target.name)?;
-        self.add_table(target, &table, targets.scan(&target.name, &table)?)?;
+        self.state().written_view = None;
+        self.state().reads_target = false;
+        targets.target(name).or_else(|no_table| {
+            let view = self.updatable_view(targets, name, verb)?.ok_or(no_table)?;
+            Ok(Arc::clone(&self.state().written_view.insert(Arc::new(view)).table))
+        })
+    }
+
+    /// Adds the target as a relation that is scanned.
+    pub(super) fn scan_target(&mut self, target: &WriteTarget, verb: &str) -> Result<Arc<Table>> {
+        let table = self.find_target(&target.name, verb)?;
+        let handle = self.state().targets.scan(&target.name, &table)?;
+        self.add_table(target, &table, handle)?;
         Ok(table)
     }
 
     /// The relation has all stored columns, since a tombstone names its row by them. Dropped ones are out of scope.
     pub(super) fn add_table(&mut self, target: &WriteTarget, table: &Table, handle: Handle) -> Result<()> {
-        let columns = self.fields_at(table, 0..table.schema.columns.len());
+        let mut columns = self.fields_at(table, 0..table.schema.columns.len());
         let bound = tree::Table {
             name: Name { schema: Some(table.namespace.clone()), name: table.name.clone() },
             columns: columns.clone(),
@@ -66,12 +78,46 @@ impl Binder<'_> {
             is_hypertable: table.hypertable().is_some(),
             handle,
         };
-        let source = Source::Table { table: Box::new(bound), is_only: target.is_only, sample: None };
+        let view = self.state().written_view.clone();
+        let is_only = view.as_ref().map_or(target.is_only, |view| view.is_only);
+        let mut source = Source::Table { table: Box::new(bound), is_only, sample: None };
+        let mut shown = 0..visible_count(table);
+        if let Some(view) = view {
+            source = view.filtered(&columns, source);
+            shown = columns.len()..columns.len() + view.columns.len();
+            columns.extend(view.columns.iter().map(|column| column.field.clone()));
+        }
         let index = self.add_relation(target.visible_name().to_owned(), None, columns, source)?;
         let item = &mut self.level().items[index];
-        item.columns.truncate(visible_count(table));
-        item.schema.take_if(|_| target.visible_name() != table.name);
+        item.columns.truncate(shown.end);
+        item.columns.drain(..shown.start);
+        item.schema.take_if(|_| target.visible_name() != target.name.name);
         Ok(())
+    }
+
+    /// Completes a query with the statement's own expressions, so that it reads only stored columns of the target.
+    pub(super) fn expand_target(&mut self, query: &mut Query) {
+        let state = self.state();
+        state.reads_target |= query.any(
+            &mut |part, depth| matches!(part.node, Node::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth),
+        );
+        state.written_view.iter().for_each(|view| view.expand(query, TARGET));
+    }
+
+    pub(super) fn target_access(&mut self) -> TableAccess {
+        let state = self.state();
+        let views = state.written_view.as_ref().map(|view| view.path()).unwrap_or_default();
+        TableAccess { within: None, views, is_read: state.reads_target }
+    }
+
+    pub(super) fn view_checks(&mut self) -> Vec<ViewCheck> {
+        let Some(view) = self.state().written_view.clone() else { return Vec::new() };
+        view.checks(&self.fields_at(&view.table, 0..view.table.schema.columns.len()))
+    }
+
+    /// The position in the table of a column that gets a value.
+    pub(super) fn assigned_position(&mut self, table: &Table, name: &str, verb: &str) -> Result<usize> {
+        self.state().written_view.as_ref().map_or_else(|| position_of(table, name), |view| view.position_of(name, verb))
     }
 
     pub(super) fn fields_at(&mut self, table: &Table, positions: impl Iterator<Item = usize>) -> Vec<Field> {
@@ -79,8 +125,8 @@ impl Binder<'_> {
         positions.map(|position| targets.column(&table.schema.columns[position])).collect()
     }
 
-    pub(super) fn target_columns(&mut self) -> Vec<(String, Expr)> {
-        columns_of(TARGET, &self.level().query.relations[TARGET].columns)
+    pub(super) fn target_columns(&mut self, table: &Table) -> Vec<(String, Expr)> {
+        columns_of(TARGET, &self.level().query.relations[TARGET].columns[..table.schema.columns.len()])
     }
 
     pub(super) fn set_clause(&mut self, table: &Table, assignments: &[ast::Assignment]) -> Result<Vec<NewValue>> {
@@ -95,7 +141,10 @@ impl Binder<'_> {
                 }
             };
             for (column, value) in pairs {
-                let position = position_of(table, &column.name)?;
+                let position = self.assigned_position(table, &column.name, "update")?;
+                // SET takes the default of the view, which has none.
+                let value =
+                    value.or_else(|| (self.state().written_view.is_some() && column.path.is_empty()).then(null));
                 if let Some(detail) =
                     why_generated(table, &table.schema.columns[position], false).filter(|_| value.is_some())
                 {
@@ -106,6 +155,7 @@ impl Binder<'_> {
                 self.add_value(&mut all, position, &column, old, value)?;
             }
         }
+        self.order_calls(table, &mut all, false)?;
         Ok(all)
     }
 
@@ -125,7 +175,7 @@ impl Binder<'_> {
         let is_partial = !column.path.is_empty();
         let earlier = all.iter().position(|known| known.position == position).map(|index| all.remove(index));
         if earlier.as_ref().is_some_and(|earlier| !(earlier.is_partial && is_partial)) {
-            return Err(syntax(format!("multiple assignments to same column \"{}\"", column.name)));
+            return Err(assigned_twice(&column.name));
         }
         if is_partial {
             let part =
@@ -216,6 +266,7 @@ impl Binder<'_> {
         let (names, targets) = columns.into_iter().flatten().unzip();
         let mut query = with_volatility(Query { names, targets, ..Query::default() });
         self.settle(&mut query, &|_| None)?;
+        self.expand_target(&mut query);
         let mut inputs = references(TARGET, table.schema.columns.len()).collect();
         self.add_joined_inputs(&query, &mut inputs);
         let positions = plain_positions(table, &query);
@@ -253,6 +304,10 @@ impl NewValue {
     pub(super) fn whole(position: usize, value: Option<Expr>) -> Self {
         Self { position, value, is_partial: false }
     }
+}
+
+pub(super) fn assigned_twice(name: &str) -> SqlError {
+    syntax(format!("multiple assignments to same column \"{name}\""))
 }
 
 pub(super) fn null() -> Expr {

@@ -18,15 +18,16 @@ use crate::tree::{Expr, From};
 impl Binder<'_> {
     /// `usage` is that of the columns of RETURNING.
     pub(super) fn change(&mut self, clauses: &ChangeClauses<'_>, usage: ColumnUse) -> Result<BoundChange> {
-        let table = self.scan_target(&clauses.target)?;
+        let verb = if clauses.assignments.is_some() { "update" } else { "delete from" };
+        let table = self.scan_target(&clauses.target, verb)?;
         let width = table.schema.columns.len();
         self.level().query.from = Some(From::Relation(TARGET));
         self.from(clauses.from)?;
         let condition = clauses.condition.map(|written| self.condition(written, Clause::Where)).transpose()?;
         let returning = clauses.returning.map(|items| self.returning(&table, items, usage)).transpose()?;
         // ALTER COLUMN computes a new column from the dropped one.
-        if visible_count(&table) < width {
-            let dropped = self.target_columns().split_off(visible_count(&table));
+        if visible_count(&table) < width && self.state().written_view.is_none() {
+            let dropped = self.target_columns(&table).split_off(visible_count(&table));
             self.level().items.insert(0, Item::new(None, dropped));
         }
         let mut change = self.changed_rows(&table, clauses.assignments, condition)?;
@@ -34,11 +35,13 @@ impl Binder<'_> {
             change.carried_count = inputs.len() - width;
             change.rows.insert(width, self.supplied(&inputs[width..]), ColumnUse::Internal);
         }
-        let scope = std::mem::take(&mut self.level().query);
+        let mut scope = std::mem::take(&mut self.level().query);
+        self.expand_target(&mut scope);
+        scope.relations[TARGET].columns.truncate(width);
         let query = Arc::make_mut(&mut change.rows.query);
         query.relations = scope.relations;
         query.from = scope.from;
-        Ok(BoundChange { returning, ..change })
+        Ok(BoundChange { returning, access: self.target_access(), ..change })
     }
 
     /// The change of the rows that satisfy a condition. Its query has no FROM yet.
@@ -51,10 +54,13 @@ impl Binder<'_> {
         let values = self.set_clause(table, assignments.unwrap_or_default())?;
         let assigned = assignments.map(|_| values.iter().map(|new| new.position).collect());
         let (mut rows, computed) = self.new_values(table, values, condition)?;
-        rows.insert(0, self.target_columns(), ColumnUse::External);
+        self.expand_target(Arc::make_mut(&mut rows.query));
+        rows.insert(0, self.target_columns(table), ColumnUse::External);
         let is_joined = self.level().query.relations.len() > 1;
         Ok(BoundChange {
             table: Arc::clone(table),
+            access: self.target_access(),
+            checks: if assignments.is_some() { self.view_checks() } else { Vec::new() },
             rows,
             assigned,
             computed,

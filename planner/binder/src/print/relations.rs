@@ -7,7 +7,7 @@ use super::constants::name_of;
 use super::{Level, Printer, UNPRINTABLE, name_list, path};
 use crate::deeper;
 use crate::registry::Pattern;
-use crate::tree::{ColumnRef, Expr, From, Join, JoinKind, Node, Query, Relation, Source};
+use crate::tree::{ColumnRef, Expr, From, Join, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::{Record, Type};
 
 /// The names of a relation in the text.
@@ -86,6 +86,19 @@ impl<'a> Printer<'a> {
         self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));
         let naming = self.naming.filter(|of| record.name.as_ref() == Some(of.relation) && of.from == Some(name));
         naming.map_or(name.as_str(), |of| of.to).to_owned()
+    }
+
+    pub(super) fn locks(&self, query: &Query) -> String {
+        let clause = |lock: &RowLock| {
+            let strength = if lock.is_shared { "SHARE" } else { "UPDATE" };
+            let wait = match lock.wait {
+                RowWait::Wait => "",
+                RowWait::Skip => " SKIP LOCKED",
+                RowWait::Fail => " NOWAIT",
+            };
+            format!(" FOR {strength} OF {}{wait}", path(None, &self.level(0).relations[lock.relation].alias))
+        };
+        query.locks.iter().map(clause).collect()
     }
 
     pub(super) fn from(&mut self, from: &'a From) -> String {

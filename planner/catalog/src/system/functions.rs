@@ -324,9 +324,11 @@ fn format_type(context: &Context, arguments: &Arguments) -> Result<Value, SqlErr
         return Ok("-".into());
     }
     let typmod = arguments.number(1).and_then(|typmod| i32::try_from(typmod).ok());
-    let name = u32::try_from(oid)
-        .ok()
-        .and_then(|oid| type_name(oid, typmod).or_else(|| enums::name_of(&context.objects.catalog, oid)));
+    let name = u32::try_from(oid).ok().and_then(|oid| {
+        type_name(oid, typmod)
+            .or_else(|| enums::name_of(&context.objects.catalog, oid))
+            .or_else(|| context.objects.row_type_name(oid))
+    });
     Ok(name.unwrap_or_else(|| "???".to_owned()).into())
 }
 

@@ -19,7 +19,7 @@ use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{type_name, type_row};
 use super::values::{Named, Value, yes_or_no};
-use super::views::view_query;
+use super::views::{updatable_columns, view_query};
 use super::{cached, constraints, roles, sequences};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -47,7 +47,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
             let usable = schemas(catalog).into_iter().filter(|(oid, name)| may_use(catalog, *oid, name));
             usable.map(|(oid, name)| schema(catalog, oid, &name)).collect()
         }
-        "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
+        "tables" => all().filter(RelationRow::has_rows).map(|relation| table(catalog, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
         "columns" => {
             all().filter(RelationRow::has_rows).flat_map(|of| columns(catalog, &of.respelled(catalog))).collect()
@@ -144,16 +144,20 @@ pub(super) fn named(database: &str, relation: &RelationRow) -> Named {
     ]
 }
 
-fn table(database: &str, relation: &RelationRow) -> Named {
+fn takes_rows(catalog: &StatementCatalog, relation: &RelationRow) -> bool {
+    relation.is_table() || updatable_columns(catalog, relation).is_some_and(|columns| columns.contains(&true))
+}
+
+fn table(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
     let table_type = match workspace_of(&relation.schema) {
         Some(_) => "LOCAL TEMPORARY",
         None if relation.is_view() => "VIEW",
         None => "BASE TABLE",
     };
-    let mut row = named(database, relation);
+    let mut row = named(&catalog.database, relation);
     row.extend([
         ("table_type", table_type.into()),
-        ("is_insertable_into", yes_or_no(relation.is_table()).into()),
+        ("is_insertable_into", yes_or_no(takes_rows(catalog, relation)).into()),
         ("is_typed", "NO".into()),
     ]);
     row
@@ -166,13 +170,9 @@ fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
         ("check_option", check_option.as_str().into()),
         ("view_definition", view_query(catalog, relation.oid).into()),
     ]);
-    let never = [
-        "is_updatable",
-        "is_insertable_into",
-        "is_trigger_updatable",
-        "is_trigger_deletable",
-        "is_trigger_insertable_into",
-    ];
+    let takes_rows = yes_or_no(takes_rows(catalog, relation));
+    row.extend(["is_updatable", "is_insertable_into"].map(|name| (name, takes_rows.into())));
+    let never = ["is_trigger_updatable", "is_trigger_deletable", "is_trigger_insertable_into"];
     row.extend(never.map(|name| (name, "NO".into())));
     row
 }
@@ -216,7 +216,8 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
 fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
     let database = catalog.database.as_str();
     let domains = catalog.domains();
-    let row = |column: &ColumnRow| {
+    let updatable = updatable_columns(catalog, relation).unwrap_or_default();
+    let row = |(position, column): (usize, &ColumnRow)| {
         let domain = column.domain.and_then(|oid| domains.by_oid(oid));
         let identity = match column.generated {
             Some(GeneratedKind::Identity { is_always }) => Some(if is_always { "ALWAYS" } else { "BY DEFAULT" }),
@@ -239,14 +240,14 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
             ("identity_cycle", "NO".into()),
             ("is_generated", if stored.is_some() { "ALWAYS" } else { "NEVER" }.into()),
             ("generation_expression", stored.into()),
-            ("is_updatable", yes_or_no(relation.is_table()).into()),
+            ("is_updatable", yes_or_no(updatable.get(position) == Some(&true)).into()),
         ]);
         let below = domain.and_then(|of| domains.by_oid(of.value.domain_oid()?));
         row.extend(described(catalog, column, below));
         row.extend(domain.into_iter().flat_map(|of| domain_named(database, &of.namespace, &of.name)));
         row
     };
-    relation.columns.iter().map(row).collect()
+    relation.columns.iter().enumerate().map(row).collect()
 }
 
 /// The facts about the type of a column or a domain. A domain over another one, `below`, is described by that.

@@ -9,6 +9,7 @@ use meridian_planner_binder::types::Domains;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::RoleId;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};
 use meridian_proto::types::RecordType;
 
@@ -83,6 +84,17 @@ impl StatementObjects {
         let name = quoted(&relation.name);
         Some(if self.is_visible(relation) { name } else { format!("{}.{name}", quoted(&relation.schema)) })
     }
+
+    /// The rows of a table or view have its OID as their type.
+    fn row_type_oid(&self, name: &str) -> Option<u32> {
+        let (name, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
+        Some(self.relation_oid(name).ok()? | bit).filter(|oid| self.row_type_name(*oid).is_some())
+    }
+
+    pub(super) fn row_type_name(&self, oid: u32) -> Option<String> {
+        let relation = self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows())?;
+        Some(self.relation_name(relation.oid)? + if oid == relation.oid { "" } else { "[]" })
+    }
 }
 
 impl Objects for StatementObjects {
@@ -108,7 +120,8 @@ impl Objects for StatementObjects {
         }
         match catalog_type {
             CatalogType::Regclass => self.relation_oid(name),
-            CatalogType::Regtype => type_by_name(name).or_else(|error| enums::oid_of(&self.catalog, name).ok_or(error)),
+            CatalogType::Regtype => type_by_name(name)
+                .or_else(|error| enums::oid_of(&self.catalog, name).or_else(|| self.row_type_oid(name)).ok_or(error)),
             CatalogType::Regproc | CatalogType::Regprocedure => {
                 function_oid(name).or_else(|error| match error.sqlstate.as_str() {
                     AMBIGUOUS_FUNCTION => Err(error),
@@ -129,7 +142,9 @@ impl Objects for StatementObjects {
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
         Ok(match catalog_type {
             CatalogType::Regclass => self.relation_name(oid),
-            CatalogType::Regtype => type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)),
+            CatalogType::Regtype => {
+                type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)).or_else(|| self.row_type_name(oid))
+            }
             CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
                 .map(shown_function)
                 .or_else(|| code::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),

@@ -3,6 +3,8 @@
 use chrono::Utc;
 use meridian_planner_base::activity::{Kept, KeptKind};
 use meridian_planner_base::settings::listing::Listed;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_logical::names;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_proto::object::ObjectKind;
@@ -11,6 +13,7 @@ use meridian_proto::zone::{Database, Zone};
 use super::extensions;
 use super::relations::{RelationKind, RelationRow, built_in, of_statement, relation_of};
 use super::values::{Named, Value};
+use crate::statement_catalog::NamedTables;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
@@ -69,6 +72,18 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
         is_needed.then(|| format!("{PUBLIC}.{}", meridian_hyperfunctions::quote_identifier(&name.name)))
     };
     Some(format!(" {};", map_relations(&view.query, &mut qualify).ok()?))
+}
+
+/// For each column of a relation, whether it can be assigned. `None` if the relation takes no writes at all.
+pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationRow) -> Option<Vec<bool>> {
+    if !relation.is_view() {
+        return relation.is_table().then(|| vec![true; relation.columns.len()]);
+    }
+    let name = Name { schema: Some(relation.schema.clone()), name: relation.name.clone() };
+    catalog.object(&name)?;
+    // The statement does not read the view's tables, so their changes must not end its transaction.
+    let catalog = StatementCatalog { named: NamedTables::default(), ..catalog.unchecked() };
+    uninterrupted(|| names::updatable_columns(&catalog, &name))
 }
 
 /// `kind` begins the names of the columns.

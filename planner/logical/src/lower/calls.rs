@@ -188,7 +188,9 @@ impl Lowering<'_> {
                 let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
                 Ok(Value::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
             }
-            Special::TypeOf => Ok(Value::constant(oid_of(typed(0).of))),
+            Special::TypeOf => {
+                Ok(Value::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
+            }
             Special::DatePart | Special::Extract => {
                 let [unit, time] = pair(values)?;
                 self.part_of_time(self.folded(unit), time, typed(1).of, special == Special::Extract)

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::logical_expr::{Expr, Operator, lit};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_binder::types::{Record, Type, Typmod, record_of};
 use meridian_proto::SqlType;
+use meridian_proto::modifier::ARRAY_OID_BIT;
 
 use super::value::Typed;
 use super::value::joined;
@@ -14,6 +17,15 @@ use crate::functions::convert::{from_text, to_text};
 use crate::functions::records::{self, ROW_OF};
 
 impl Lowering<'_> {
+    /// The OID for the rows of a table or view, which is the relation's own, or for an array of them.
+    pub(super) fn row_type_oid(&self, row_type: &Type) -> Result<Option<u32>> {
+        let Type::Record(record) = row_type.innermost() else { return Ok(None) };
+        let Some(name) = record.name.as_ref().filter(|_| record.composite.is_none()) else { return Ok(None) };
+        let path: Vec<_> = name.schema.iter().chain([&name.name]).map(|part| quote_identifier(part)).collect();
+        let oid = self.catalog().objects().find(CatalogType::Regclass, &path.join("."))?;
+        Ok(Some(if row_type.element().is_some() { oid | ARRAY_OID_BIT } else { oid }))
+    }
+
     /// A record of these fields, or NULL where `is_there` does not hold.
     pub(super) fn row(&mut self, is_there: Expr, fields: Vec<Value>) -> Result<Value> {
         let kernel = records::row_of(record_of(fields.iter().map(|field| field.data_type.clone())));

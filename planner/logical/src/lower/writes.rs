@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow::datatypes::{Field as ArrowField, Schema};
 use datafusion::catalog::TableProvider;
 use datafusion::common::DFSchema;
 use datafusion::datasource::provider_as_source;
@@ -14,6 +16,7 @@ use meridian_planner_binder::types::{Field, Type};
 use super::outputs::column_of;
 use super::value::Typed;
 use super::{Frame, Lowering, Result, Rows, Value, lost, one_row};
+use crate::spool::in_memory;
 
 impl Lowering<'_> {
     pub(crate) fn output_plan(&mut self, rows: &OutputQuery) -> Result<(LogicalPlan, Vec<OutputColumn>)> {
@@ -41,6 +44,11 @@ impl Lowering<'_> {
         match (self.stored.parts.get(&index).cloned(), query) {
             (Some(rows), _) => self.scan_stored(rows),
             (None, Some(query)) if !self.statement.is_described => self.derived(query, &relation.columns),
+            (None, None) if self.stored.is_explained => {
+                let field = |field: &Field| ArrowField::new(&field.name, Typed::from(field).arrow(), true);
+                let schema = Schema::new(relation.columns.iter().map(field).collect::<Vec<_>>());
+                self.scan_stored(in_memory(&RecordBatch::new_empty(schema.into()))?)
+            }
             (None, _) => self.described_rows(&relation.columns),
         }
     }

@@ -64,6 +64,12 @@ impl Node {
         let (estimate, actual, output) = (self.estimate, self.actual, self.output.clone());
         Self { estimate, actual, output, children: vec![self], ..Self::new(node_type) }
     }
+
+    #[must_use]
+    pub fn with_children(mut self, further: Vec<Self>) -> Self {
+        self.children.extend(further);
+        self
+    }
 }
 
 /// A name, in quotes if its letters need them. Keywords stay bare, since most tables have a column `time`.

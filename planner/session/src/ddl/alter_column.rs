@@ -24,9 +24,9 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::referring;
 use super::create_table::{relation_name, sequence_for};
 use super::{column_mut, named_column};
+use crate::dml::table_keys::referring;
 use crate::session::Session;
 use crate::transaction::pending_ddl::{path, sequence_owner};
 
@@ -249,7 +249,7 @@ impl Session {
         let set: Vec<_> = values.iter().map(|(name, value)| format!("{} = {value}", quote_identifier(name))).collect();
         let text = format!("UPDATE {} SET {}", path(table), set.join(", "));
         match meridian_planner_syntax::parse::parse(&text)?.as_slice() {
-            [change @ Statement::Change(_)] => Box::pin(self.write(change, &[], cancel)).await.map(drop),
+            [change @ Statement::Change(_)] => Box::pin(self.dml().write(change, &[], cancel)).await.map(drop),
             _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
         }
     }

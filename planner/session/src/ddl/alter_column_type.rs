@@ -8,6 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -19,9 +20,9 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
-use super::constraints::{check_sortable, check_spelling, keys_of};
+use super::constraints::{check_sortable, check_spelling};
 use super::{column_mut, named_column};
-use crate::dml::copy_condition::loose_columns;
+use crate::dml::table_keys::keys_of;
 use crate::session::Session;
 
 /// Start of the name of a column that holds a column's values in the new type until it takes that column's place.

@@ -82,7 +82,9 @@ impl Session {
             }
             (ObjectChange::ViewOptions(changes), ObjectKind::View(view)) if view.materialized.is_none() => {
                 let options = storable_options(changed_options(&view.options, changes), catalog)?;
-                self.keep_altered(Object { kind: ObjectKind::View(View { options, ..view.clone() }), ..object.clone() })
+                let view = View { options, ..view.clone() };
+                self.check_view_clauses(&view, catalog)?;
+                self.keep_altered(Object { kind: ObjectKind::View(view), ..object.clone() })
             }
             (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
                 let mut sequence = change.alter(was)?;

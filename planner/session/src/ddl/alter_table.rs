@@ -19,13 +19,14 @@ use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::{add_constraints, check_constraint_name, referring};
+use super::constraints::{add_constraints, check_constraint_name};
 use super::continuous::check_materialization_kept;
 use super::create_table::relation_name;
 use super::definitions::name_of;
 use super::objects::kind_of;
 use super::roles::own_sequences;
 use super::{done, named_column, no_constraint};
+use crate::dml::table_keys::referring;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 

@@ -13,7 +13,6 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
-use meridian_proto::key_hash::has_one_spelling;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_COLUMN_REFERENCE, INVALID_FOREIGN_KEY,
@@ -22,9 +21,10 @@ use meridian_proto::sqlstate::{
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 
+use crate::dml::table_keys::check_one_spelling;
+
 /// Maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;
-pub(crate) const MIXED_NULLS: &str = "MATCH FULL does not allow mixing of null and nonnull key values.";
 
 /// Adds constraints to a table whose columns are complete.
 pub(crate) fn add_constraints(
@@ -139,14 +139,6 @@ pub(crate) fn check_spelling(table: &Table, columns: &[ColumnId], catalog: &Stat
     columns.iter().filter_map(|id| table.schema.column(*id)).try_for_each(|of| check_one_spelling(&catalog.type_of(of)))
 }
 
-pub(crate) fn check_one_spelling(of: &SqlType) -> Result<(), SqlError> {
-    if of.record().is_none_or(|record| record.oid == 0) || has_one_spelling(of) {
-        return Ok(());
-    }
-    Err(SqlError::unsupported(format!("unique keys on type {of} are not supported"))
-        .with_hint("Create a unique index on the fields, such as ((c).a)."))
-}
-
 pub(crate) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {
     if table.constraints.iter().all(|other| other.name != name) {
         return Ok(());
@@ -169,16 +161,6 @@ pub(crate) fn find_index(catalog: &StatementCatalog, name: &Name) -> Option<(Arc
     searched.find_map(|table| {
         Some((Arc::clone(table), table.constraints.iter().position(|of| has_index(of) && of.name == name.name)?))
     })
-}
-
-/// The foreign keys that refer to a table, its own included, each with the table that has it.
-pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
-    let mut found = Vec::new();
-    for other in catalog.view.tables().filter_map(|other| catalog.overlay.table(other)) {
-        let points = other.constraints.iter().filter(|of| of.foreign().is_some_and(|foreign| foreign.table == table));
-        found.extend(points.map(|constraint| (Arc::clone(&other), constraint.clone())));
-    }
-    found
 }
 
 pub(crate) fn foreign_to_hypertable(table: &Table) -> SqlError {
@@ -294,9 +276,4 @@ pub(crate) fn default_name(table: &Table, columns: &[ColumnId], label: &str, tak
         return first;
     }
     (1..).map(|number| made(Some(number))).find(|name| !taken.contains(name.as_str())).unwrap_or(first)
-}
-
-/// The keys of a table, each with its constraint.
-pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &Key)> {
-    table.constraints.iter().filter_map(|constraint| constraint.key().map(|key| (constraint, key)))
 }

@@ -11,7 +11,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::unqualify_columns;
-use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit};
+use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit, Query};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
@@ -73,8 +73,8 @@ impl Session {
         let (snapshot, with_table) = self.snapshot_to_write(&table, cancel).await?;
         let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
         self.check_unclaimed(&writer.snapshot.view)?;
-        self.fill_table(&mut writer, &create.query, parameters).await?;
-        Ok(Outcome::Done { tag: format!("SELECT {}", self.finish(writer).await?) })
+        self.dml().fill_table(&mut writer, &Query::of_tree(create.query.clone()), parameters).await?;
+        Ok(Outcome::Done { tag: format!("SELECT {}", self.dml().finish(writer).await?) })
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.

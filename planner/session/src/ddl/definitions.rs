@@ -7,6 +7,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::check_takes_check_option;
 use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
 use meridian_planner_binder::tree::{Node, Query, Source};
 use meridian_planner_binder::types::Type;
@@ -17,6 +18,8 @@ use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statements::domains::types_in;
+use meridian_planner_syntax::statements::views::has_check_option;
+use meridian_planner_syntax::statements::writes::WriteStatement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -68,6 +71,16 @@ impl Session {
     pub(crate) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<Query> {
         let tree = parse_query_text(text).ok()?;
         uninterrupted(|| self.planning(&within_view(catalog)).bind(&tree).ok())
+    }
+
+    /// Rejects a CHECK OPTION or a FOR UPDATE that could have no effect.
+    pub(crate) fn check_view_clauses(&self, view: &View, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let Some(query) = self.bound_view(&view.query, catalog) else { return Ok(()) };
+        if query.locks_rows {
+            let statement = WriteStatement::of_query(&*parse_query_text(&view.query)?);
+            self.planning(&within_view(catalog)).bind_statement(&statement.tree)?;
+        }
+        if has_check_option(&view.options) { check_takes_check_option(&query) } else { Ok(()) }
     }
 
     /// The views that name a column.

@@ -16,8 +16,8 @@ use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEF
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::referring;
 use super::objects::kind_of;
+use crate::dml::table_keys::referring;
 use crate::session::Session;
 use crate::transaction::pending_ddl::{path, sequence_owner};
 

@@ -27,7 +27,8 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::{foreign_to_hypertable, ids, referring};
+use super::constraints::{foreign_to_hypertable, ids};
+use crate::dml::table_keys::referring;
 use crate::query::columns::{call_columns, computed_columns, schema_of};
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;

@@ -10,6 +10,7 @@ use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -100,8 +101,8 @@ impl Session {
         let catalog = self.statement_catalog(&snapshot);
         let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
         let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
-        self.fill_table(&mut writer, &query, &[]).await?;
-        self.finish(writer).await.map(drop)
+        self.dml().fill_table(&mut writer, &Query::of_tree(query), &[]).await?;
+        self.dml().finish(writer).await.map(drop)
     }
 }
 

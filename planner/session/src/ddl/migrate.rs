@@ -49,7 +49,7 @@ impl Session {
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
         let copy = Insert::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
-        Box::pin(self.write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
+        Box::pin(self.dml().write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
         let (new, _) = self.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
         self.replace_table(&old, new, &catalog).map(|()| number)

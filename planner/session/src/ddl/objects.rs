@@ -10,6 +10,7 @@ use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
+use meridian_planner_syntax::statements::views::has_check_option;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -96,7 +97,9 @@ impl Session {
                 })?;
                 qualify_calls(catalog, &mut query);
                 let view = self.view(&query, columns, storable_options(options.clone(), catalog)?).await?;
-                ObjectKind::View(View { query: self.text_of_view(&query, catalog)?, ..view })
+                let view = View { query: self.text_of_view(&query, catalog)?, ..view };
+                self.check_view_clauses(&view, catalog)?;
+                ObjectKind::View(view)
             }
             NewObject::Sequence { sequence, owner } => {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
@@ -261,9 +264,13 @@ pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
 
 /// The options that the cluster's version can store. An access node of 0.2.0 would ignore them (R43).
 pub(crate) fn storable_options(options: ViewOptions, catalog: &StatementCatalog) -> Result<ViewOptions, SqlError> {
-    match catalog.view.cluster_version().require(ClusterVersion::SECOND, "security_invoker or security_barrier") {
+    match catalog
+        .view
+        .cluster_version()
+        .require(ClusterVersion::SECOND, "security_invoker, security_barrier or CHECK OPTION")
+    {
         Ok(()) => Ok(options),
-        Err(refusal) if options.is_invoker || options.is_barrier => Err(refusal.into()),
+        Err(refusal) if options.is_invoker || options.is_barrier || has_check_option(&options) => Err(refusal.into()),
         Err(_) => Ok(ViewOptions::default()),
     }
 }

@@ -12,6 +12,7 @@ use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::{Planning, is_built_in};
+use meridian_planner_logical::row_expressions::constant_of;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::SetValue;
 use meridian_planner_syntax::statements::roles::{
@@ -33,7 +34,6 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::done;
-use crate::dml::rows::constant_of;
 use crate::session::Session;
 
 /// Attempts to change a role or a database that others change at the same time.

@@ -9,7 +9,7 @@ use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::MIXED_NULLS;
+use crate::dml::table_keys::MIXED_NULLS;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 

@@ -7,14 +7,15 @@ mod deferral;
 mod replaced;
 mod conversion;
 mod tombstones;
+mod row_triggers;
 mod foreign;
-mod parts;
 mod upsert;
 mod keys;
 mod stored;
 mod points;
 mod single;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, NullArray, RecordBatch, UInt32Array};
@@ -27,23 +28,25 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::deferral::{Deferral, Modes};
-use self::foreign::PendingActions;
 pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Hashes, Watch};
-pub(crate) use self::parts::StatementParts;
 pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::{Replaced, ReplacedFilter};
+pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_twins, splits_twins};
 use self::unique::RowKeys;
 pub(crate) use self::upsert::Upsert;
+use super::after_events::{AfterEvent, enqueue};
+use super::executor::WriteExecutor;
+use super::routine_host::{PendingRows, RoutineHost};
 use crate::context::GatewayContext;
-use crate::ddl::constraints::keys_of;
-use crate::routines::CheckerCode;
+use crate::dml::table_keys::keys_of;
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, start};
@@ -72,11 +75,15 @@ pub(crate) struct ConstraintChecker {
     pub deferral: Option<Deferral>,
     /// `None` unless the statement has several parts.
     pub replaced: Option<Replaced>,
-    /// Whether the checks of foreign keys wait for the statement's last part.
-    waits_for_parts: bool,
-    /// `None` if foreign keys act at once.
-    actions: Option<PendingActions>,
-    pub code: CheckerCode,
+    /// The events of the checker's writes, which go to the statement's queue.
+    events: VecDeque<AfterEvent>,
+    /// These two are the statement's, as in [`super::write_state::WriteState`].
+    queues_foreign_keys: bool,
+    has_changing_parts: bool,
+    /// The rows that enclosing statements are about to replace.
+    pending: Vec<PendingRows>,
+    /// The rest of the transaction, with the statement's triggers; `None` if none can fire.
+    host: Option<Box<Session>>,
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
@@ -85,9 +92,9 @@ pub(crate) struct Now {
     pub catalog: StatementCatalog,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Creates a checker with the writes of the open transaction, or with `own`. The caller must pass it to
-    /// [`Session::give_back`].
+    /// [`Self::give_back`].
     pub(crate) fn checker(
         &mut self,
         own: Option<Transaction>,
@@ -95,41 +102,52 @@ impl Session {
         command: CommandId,
         cancel: &CancellationToken,
     ) -> ConstraintChecker {
-        let writes = match &mut self.transaction {
+        let writes = match &mut self.session.transaction {
             Some(open) => open.writes_mut().take(),
             None => own,
         };
-        let wait = self.lock_wait();
-        let is_within_parts = self.transaction.as_ref().is_some_and(|open| open.replaced().is_some());
+        let wait = self.session.lock_wait();
         ConstraintChecker {
-            waits_for_parts: self.code.parts().is_some() || is_within_parts && !self.code.has_handler(),
-            writes: writes.unwrap_or_else(|| self.gateway.begin(self.pid)),
-            gateway: Arc::clone(&self.gateway),
+            writes: writes.unwrap_or_else(|| self.session.gateway.begin(self.session.pid)),
+            gateway: Arc::clone(&self.session.gateway),
             catalog: catalog.unchecked(),
             command,
             wait,
-            ticket: if self.keeps_snapshot() { 0 } else { self.ticket },
-            may_write_late: self.transaction.is_some() && !self.code.is_nested(),
+            ticket: if self.session.keeps_snapshot() { 0 } else { self.session.ticket },
+            may_write_late: self.session.transaction.is_some() && !self.session.code_context().is_nested,
             is_shared: false,
             cancel: cancel.clone(),
-            environment: self.environment(),
-            kept_snapshot: self.transaction.as_ref().and_then(|open| open.kept_snapshot()),
+            environment: self.session.environment(),
+            kept_snapshot: self.session.transaction.as_ref().and_then(|open| open.kept_snapshot()),
             referenced: Hashes::default(),
-            replaced: self.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
-            deferral: self.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
-            actions: self.code.parts_mut().as_mut().and_then(|parts| parts.actions.take()),
+            replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
+            deferral: self.session.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
+            events: VecDeque::new(),
+            queues_foreign_keys: self.session.write_state().queues_foreign_keys,
+            has_changing_parts: self.session.write_state().has_changing_parts,
+            pending: self.session.code_context().pending.to_vec(),
             // Last, since it takes the rest of the transaction.
-            code: self.checker_code(),
+            host: self.host_for_checker(),
         }
+    }
+
+    fn host_for_checker(&mut self) -> Option<Box<Session>> {
+        let triggers = &mut self.session.write_state_mut().triggers;
+        let triggers =
+            triggers.take_if(|active| active.begun.iter().any(|(_, event)| *event != TriggerEvent::Insert))?;
+        let mut host = Box::new(self.session.fork());
+        host.write_state_mut().triggers = Some(triggers);
+        Some(host)
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
     pub(crate) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
-        self.take_checker_code(checker.code);
-        if let Some(parts) = self.code.parts_mut() {
-            parts.actions = checker.actions;
+        if let Some(mut host) = checker.host {
+            self.session.write_state_mut().triggers = host.write_state_mut().triggers.take();
+            self.session.rejoin(*host);
         }
-        let Some(open) = &mut self.transaction else { return Some(checker.writes) };
+        enqueue(&mut self.session.write_state_mut().queue, checker.events);
+        let Some(open) = &mut self.session.transaction else { return Some(checker.writes) };
         *open.writes_mut() = Some(checker.writes);
         *open.replaced_mut() = checker.replaced;
         *open.deferral_mut() = checker.deferral.unwrap_or_default();

@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, Outcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
@@ -17,11 +18,12 @@ use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUE
 use tokio_util::sync::CancellationToken;
 
 use super::copy_condition::CopyCondition;
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
+use super::table_keys::refers_to_itself;
 use super::table_writer::TableWriter;
 use crate::query::PlannedQuery;
-use crate::routines::Write;
-use crate::session::Session;
 
 /// State of a COPY FROM STDIN between its batches.
 pub(crate) struct CopyState {
@@ -29,13 +31,13 @@ pub(crate) struct CopyState {
     pub(super) maker: RowMaker,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(crate) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
-        self.check_may_write("COPY FROM")?;
+        self.session.check_may_write("COPY FROM")?;
         let options = self.copy_options(&copy.options)?;
-        let (snapshot, catalog) = self.snapshot_to_write(&copy.table, cancel).await?;
+        let (snapshot, catalog) = self.session.snapshot_to_write(&copy.table, cancel).await?;
         let table = catalog.target_of_rows(&copy.table)?;
-        self.check_unclaimed(&snapshot.view)?;
+        self.session.check_unclaimed(&snapshot.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;
         let mut given = positions(&table, &copy.columns)?;
         given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
@@ -48,21 +50,20 @@ impl Session {
         };
         let columns = given.iter().map(column).collect();
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
-        let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
-        let condition = copy.condition.as_ref();
-        let condition = condition.map(|condition| CopyCondition::try_new(condition, &table, &planning)).transpose()?;
+        let planning = Planning::new(&self.session.gateway.base, self.session.environment(), &catalog);
+        let condition = CopyCondition::try_new(copy, &table, &planning)?;
         let maker = RowMaker::new(Arc::clone(&table), given, &planning)?.with_condition(condition);
-        self.begin_write(&catalog, &table, Write::Copy).await?;
+        self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
         let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
-        self.copy = Some(CopyState { writer, maker });
+        self.session.copy = Some(CopyState { writer, maker });
         Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
     }
 
     /// The options, completed by the encoding of the data.
     fn copy_options(&self, options: &CopyOptions) -> Result<CopyOptions, SqlError> {
-        let encoding = options.encoding.unwrap_or_else(|| self.client_encoding());
+        let encoding = options.encoding.unwrap_or_else(|| self.session.client_encoding());
         if options.format == CopyFormat::Binary && !encoding.is_utf8() {
             let message = format!("COPY BINARY with encoding \"{}\" is not supported", encoding.name());
             return Err(SqlError::unsupported(message).with_hint("Use ENCODING 'UTF8'."));
@@ -70,15 +71,22 @@ impl Session {
         Ok(CopyOptions { encoding: Some(encoding), ..options.clone() })
     }
 
+    /// Lets a row of the COPY refer to one of a later batch. A loader that skips bad rows needs their errors at once.
+    pub fn check_copy_as_whole(&mut self) {
+        if self.is_firing() || self.session.copy.as_ref().is_some_and(|copy| refers_to_itself(&copy.writer.table)) {
+            self.queue_foreign_keys();
+        }
+    }
+
     /// Writes a batch of rows, which have the columns that the client announced.
     pub fn copy_batch(&mut self, batch: RecordBatch) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            let mut copy = self.copy.take().ok_or_else(no_copy)?;
+            let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
             let rows = copy.maker.complete(batch.columns(), batch.num_rows());
             if let Err(error) = async { self.send_buffered(&mut copy.writer, rows?).await }.await {
                 return self.undo_firing().await.and(Err(error));
             }
-            self.copy = Some(copy);
+            self.session.copy = Some(copy);
             Ok(())
         })
     }
@@ -86,9 +94,9 @@ impl Session {
     /// Checks and writes the rows that [`Self::copy_batch`] has only buffered.
     pub fn copy_flush(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            let mut copy = self.copy.take().ok_or_else(no_copy)?;
+            let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
             self.flush_buffered(&mut copy.writer).await?;
-            self.copy = Some(copy);
+            self.session.copy = Some(copy);
             Ok(())
         })
     }
@@ -97,9 +105,12 @@ impl Session {
     pub fn copy_finish(&mut self) -> BoxFuture<'_, Result<u64, SqlError>> {
         Box::pin(async move {
             self.copy_flush().await?;
-            let copy = self.copy.take().ok_or_else(no_copy)?;
+            let copy = self.session.copy.take().ok_or_else(no_copy)?;
+            let catalog = copy.writer.catalog.clone();
+            let cancel = copy.writer.cancel.clone();
             let finished = self.finish(copy.writer).await;
-            self.end_statement(finished).await
+            let finished = self.end_writes(finished, &catalog, &cancel).await;
+            self.session.end_copy(finished).await
         })
     }
 
@@ -107,7 +118,7 @@ impl Session {
     pub fn copy_abort<'a>(&'a mut self, reason: &'a str) -> BoxFuture<'a, SqlError> {
         Box::pin(async move {
             // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
-            self.copy = None;
+            self.session.copy = None;
             SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
         })
     }
@@ -115,8 +126,16 @@ impl Session {
     pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
-        let PlannedQuery { columns, plan, .. } = self.plan_query(&copy.query, none, cancel).await?;
-        let rows = self.start_plan(plan, None, cancel).await?;
+        let PlannedQuery { columns, plan, locks_rows, .. } = self.session.plan_query(&copy.query, none, cancel).await?;
+        if locks_rows {
+            return Ok(
+                match Box::pin(self.run_query(&Query::of_tree(Arc::clone(&copy.query)), none, cancel)).await? {
+                    Outcome::Rows { columns, rows, .. } => Outcome::CopyOut { options, columns, rows },
+                    other => other,
+                },
+            );
+        }
+        let rows = self.session.run_plan(plan, None, cancel).await?;
         Ok(Outcome::CopyOut { options, columns, rows })
     }
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::filter_record_batch;
-use arrow::datatypes::{Field, Schema, SchemaRef};
-use datafusion::common::{DFSchema, TableReference};
+use arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::row_expressions::loose_columns;
+use meridian_planner_syntax::statement::CopyFrom;
 use meridian_proto::catalog::Table;
-use sqlparser::ast;
 
 pub(crate) struct CopyCondition {
     predicate: Arc<dyn PhysicalExpr>,
@@ -19,20 +19,12 @@ pub(crate) struct CopyCondition {
     schema: SchemaRef,
 }
 
-/// The columns of a table, all of them nullable.
-pub(crate) fn loose_columns(table: &Table) -> Result<(Arc<DFSchema>, SchemaRef), SqlError> {
-    let nullable = |field: &Arc<Field>| field.as_ref().clone().with_nullable(true);
-    let fields: Vec<_> = table.schema.arrow().fields().iter().map(nullable).collect();
-    let schema = Arc::new(Schema::new(fields));
-    let columns = DFSchema::try_from_qualified_schema(TableReference::bare(table.name.as_str()), &schema)?;
-    Ok((Arc::new(columns), schema))
-}
-
 impl CopyCondition {
-    pub(crate) fn try_new(condition: &ast::Expr, table: &Table, planning: &Planning) -> Result<Self, SqlError> {
+    pub(crate) fn try_new(copy: &CopyFrom, table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
+        let Some(condition) = &copy.condition else { return Ok(None) };
         let (columns, schema) = loose_columns(table)?;
         let condition = planning.value(condition, &columns, Assignment::to(Clause::CopyCondition, &[]))?;
-        Ok(Self { predicate: planning.compile(condition.expr, &columns)?, schema })
+        Ok(Some(Self { predicate: planning.compile(condition.expr, &columns)?, schema }))
     }
 
     /// Keeps only the rows that satisfy the condition.

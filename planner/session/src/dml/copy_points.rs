@@ -5,13 +5,14 @@ use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::RAISE_EXCEPTION;
 
 use super::constraint_checker::Merging;
 use super::copy::{CopyState, no_copy};
-use crate::ddl::constraints::keys_of;
-use crate::session::Session;
+use super::executor::WriteExecutor;
+use crate::dml::table_keys::keys_of;
 
 /// A skipped row, by its position in the batch.
 pub type Rejected = (usize, SqlError);
@@ -28,7 +29,7 @@ struct Sifted {
     rejected: Vec<Rejected>,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Writes the only batch of a COPY in the open transaction, and returns the skipped rows. The first
     /// `identity_count` columns tell points apart. After an error, nothing of the batch is written.
     pub fn copy_points<'a>(
@@ -38,16 +39,16 @@ impl Session {
         convert: Conversion<'a>,
     ) -> BoxFuture<'a, Result<Vec<Rejected>, SqlError>> {
         Box::pin(async move {
-            let mut copy = self.copy.take().ok_or_else(no_copy)?;
-            let open = self.open_mut()?;
+            let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
+            let open = self.session.open_mut()?;
             let start = open.mark();
             copy.writer.snapshot.command = open.next_command();
             let written = self.write_points(&mut copy, rows, identity_count, convert).await;
             match &written {
-                Ok(_) => self.copy = Some(copy),
-                Err(_) if self.code.is_firing() => self.undo_firing().await?,
+                Ok(_) => self.session.copy = Some(copy),
+                Err(_) if self.is_firing() => self.undo_firing().await?,
                 // A changed row is sent before its foreign keys are checked.
-                Err(error) if is_about_row(error) => Box::pin(self.go_back(start)).await?,
+                Err(error) if is_about_row(error) => Box::pin(self.session.go_back(start)).await?,
                 Err(_) => {}
             }
             written
@@ -57,7 +58,7 @@ impl Session {
     /// Locks the keys of points that later COPYs of the transaction will write. `keys` are this COPY's columns.
     pub fn lock_points(&mut self, keys: Vec<ArrayRef>) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            let copy = self.copy.take().ok_or_else(no_copy)?;
+            let copy = self.session.copy.take().ok_or_else(no_copy)?;
             let (writer, count) = (&copy.writer, keys.first().map_or(0, |key| key.len()));
             let columns = writer.table.schema.columns.iter().enumerate().map(|(position, column)| {
                 let given = copy.maker.given.iter().position(|given| *given == position);
@@ -70,7 +71,7 @@ impl Session {
             let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
             let locked = checker.lock_ahead(&writer.table, &rows).await;
             self.give_back(checker);
-            self.copy = Some(copy);
+            self.session.copy = Some(copy);
             // The write reports a bad row, and skips it.
             locked.or_else(|error| if is_about_row(&error) { Ok(()) } else { Err(error) })
         })
@@ -91,8 +92,9 @@ impl Session {
             parts => concat_batches(parts[0].schema_ref(), parts)?,
         };
         if let Some(merging) = merging(copy, identity_count) {
-            if merging.may_update {
-                self.begin_update(&copy.writer.table, &merging.fields).await?;
+            if merging.may_update && self.is_firing() {
+                self.begin_events(&copy.writer.catalog, &copy.writer.table, &[TriggerEvent::Update], &merging.fields)
+                    .await?;
             }
             copy.writer.merging = Some(merging);
         }

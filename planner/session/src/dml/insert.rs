@@ -1,31 +1,38 @@
 //! INSERT: writes rows of VALUES or of a query, within the open transaction or one of the statement's own.
 
+mod values;
+pub(crate) mod bound_rows;
+pub(crate) mod run;
+pub(crate) mod batch;
+
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_binder::output::OutputQuery;
-use meridian_planner_binder::statement::{BoundInsert, BoundSource};
+use meridian_planner_binder::statement::{BoundInsert, BoundOperation, BoundSource};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::statements::insert::Insert;
 use meridian_proto::object::TriggerEvent;
-use sqlparser::ast;
 
 use super::constraint_checker::Upsert;
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
+use super::table_keys::{keys_of, referring, refers_to_itself};
 use super::table_writer::TableWriter;
 use super::write_context::WriteContext;
-use crate::routines::Write;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
 
 /// Number of rows of a VALUES list that are sent in one batch.
 const BATCH_ROWS: usize = 65_536;
 
-impl Session {
+impl WriteExecutor<'_> {
     /// `statement` is the INSERT's syntax, if it stands alone and so may begin a run.
     pub(super) async fn insert(
         &mut self,
@@ -35,17 +42,25 @@ impl Session {
         snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
         let mut writer = self.writer_for(insert, context, snapshot)?;
-        self.begin_write(context.catalog, &insert.table, Write::Insert(insert)).await?;
+        if needs_all_rows(insert, context.catalog) {
+            self.queue_foreign_keys();
+        }
         match &insert.source {
-            BoundSource::Query(rows) => Box::pin(self.insert_query(&mut writer, rows, &insert.given, context)).await?,
+            BoundSource::Query(_) => Box::pin(self.insert_query(&mut writer, insert, context)).await?,
             BoundSource::Values(values, groups) => {
                 let maker = self.maker_for(&writer, &insert.given, context)?;
-                let loan = if groups.iter().any(|group| group.row.calls_routine()) { self.lend(None) } else { None };
+                let loan = if groups.iter().any(|group| group.row.calls_routine()) {
+                    self.session.lend_transaction()
+                } else {
+                    None
+                };
                 let computed = self.compute_cells(groups, context).await;
-                self.take_back(loan).await;
+                if let Some(loan) = loan {
+                    self.session.reclaim_transaction(loan).await;
+                }
                 let computed = computed?;
                 if let Some(statement) = statement
-                    && !self.code.is_firing()
+                    && !self.is_firing()
                     && self.may_begin_run(statement, context.parameters)
                     && maker.may_share(insert)
                 {
@@ -76,10 +91,10 @@ impl Session {
         let upsert = insert.conflict.as_ref().map(|conflict| Upsert::new(conflict, &insert.table, self, context));
         let mut writer =
             TableWriter::new(Arc::clone(&insert.table), snapshot, upsert.transpose()?, context.catalog, context.cancel);
-        if let Some(open) = &mut self.transaction {
+        if let Some(open) = &mut self.session.transaction {
             open.inserts_mut().was_guarded = writer.is_guarded();
         }
-        writer.returned = insert.returning.is_some().then(Vec::new);
+        writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
         Ok(writer)
     }
 
@@ -100,28 +115,43 @@ impl Session {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<Outcome, SqlError> {
-        let rows = std::mem::take(&mut writer.rows);
-        let (Some(returning), Some(written)) = (&insert.returning, &mut writer.returned) else {
-            return Ok(Outcome::Done { tag: format!("INSERT 0 {rows}") });
-        };
-        let rows = concat_batches(&writer.table.schema.arrow(), &std::mem::take(written))?;
-        Box::pin(self.returned(returning, &rows, "INSERT 0", context)).await
+        let count = std::mem::take(&mut writer.rows);
+        match (self.take_written(writer, insert, context).await?, &insert.returning) {
+            (Some(rows), Some(returning)) => Box::pin(self.returned(returning, &rows, "INSERT 0", context)).await,
+            _ => Ok(Outcome::Done { tag: format!("INSERT 0 {count}") }),
+        }
     }
 
-    /// Inserts the rows of a query, whose columns have the positions `given` in the table.
+    /// The rows that the writer has collected, which must satisfy the check options.
+    async fn take_written(
+        &self,
+        writer: &mut TableWriter,
+        insert: &BoundInsert,
+        context: &WriteContext<'_>,
+    ) -> Result<Option<RecordBatch>, SqlError> {
+        let Some(written) = &mut writer.returned else { return Ok(None) };
+        let rows = concat_batches(&writer.table.schema.arrow(), &std::mem::take(written))?;
+        self.check_views(&insert.checks, &insert.table, &rows, context).await?;
+        Ok(Some(rows))
+    }
+
+    /// Inserts the rows of a source that is a query.
     pub(super) async fn insert_query(
         &mut self,
         writer: &mut TableWriter,
-        rows: &OutputQuery,
-        given: &[usize],
+        insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
+        let Some(rows) = insert.source.query() else { return Ok(()) };
         let plan = self.plan_source(rows, context).await?;
-        let maker = self.maker_for(writer, given, context)?;
-        let plan = self.watched.note(plan)?;
-        let mut rows = self.start_plan(plan, None, context.cancel).await?;
+        let maker = self.maker_for(writer, &insert.given, context)?;
+        let plan = self.session.watched.note(plan)?;
+        let mut rows = self.session.run_plan(plan, None, context.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
+            if insert.returning.is_none() {
+                self.take_written(writer, insert, context).await?;
+            }
         }
         self.flush_buffered(writer).await
     }
@@ -130,13 +160,37 @@ impl Session {
     pub(crate) async fn fill_table(
         &mut self,
         writer: &mut TableWriter,
-        query: &ast::Query,
+        query: &Query,
         parameters: &[ScalarValue],
     ) -> Result<(), SqlError> {
-        let catalog = writer.catalog.clone();
+        let bind = |catalog: &StatementCatalog| {
+            self.session.planning(catalog).with_parameters(parameters).bind_table_rows(&writer.table, &*query.tree()?)
+        };
+        let mut catalog = writer.catalog.clone();
+        let mut bound = bind(&catalog)?;
+        if bound.has_steps() {
+            // Rows must be read at the snapshot at which they are locked. The new table shadows no name there either.
+            let StatementCatalog { view, source, .. } = self.session.statement_catalog(&writer.snapshot);
+            catalog = StatementCatalog { view, source, ..catalog };
+            Arc::make_mut(&mut catalog.overlay).dropped.push(writer.table.id);
+            bound = bind(&catalog)?;
+        }
         let cancel = writer.cancel.clone();
-        let context = WriteContext::new(&catalog, parameters, &cancel);
-        let rows = self.planning_in(&context).with_parameters(parameters).bind_table_rows(&writer.table, query)?;
-        self.insert_query(writer, &rows, &Vec::from_iter(0..rows.uses.len()), &context).await
+        let mut context = WriteContext::new(&catalog, parameters, &cancel);
+        let _results = Box::pin(self.run_parts_of_definition(&bound, &mut context, &writer.snapshot)).await?;
+        let BoundOperation::Insert(insert) = &bound.main else { return Ok(()) };
+        self.insert_query(writer, insert, &context).await
     }
+}
+
+/// Whether a later batch of rows, or the update by a later row, could change what a foreign key finds.
+fn needs_all_rows(insert: &BoundInsert, catalog: &StatementCatalog) -> bool {
+    let table = &insert.table;
+    let Some(update) = insert.update() else {
+        let is_one_batch = matches!(&insert.source, BoundSource::Values(values, _) if values.rows <= BATCH_ROWS);
+        return !is_one_batch && refers_to_itself(table);
+    };
+    let is_in_key =
+        |position: &usize| keys_of(table).any(|(key, _)| key.columns.contains(&table.schema.columns[*position].id));
+    refers_to_itself(table) || update.assigned.iter().any(is_in_key) && !referring(catalog, table.id).is_empty()
 }

@@ -9,7 +9,8 @@ use arrow::datatypes::Int64Type;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_binder::statement::{BoundLock, RowWait};
+use meridian_planner_binder::statement::BoundLock;
+use meridian_planner_binder::tree::RowWait;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
@@ -17,11 +18,11 @@ use meridian_proto::sqlstate::{
 };
 
 use super::constraint_checker::ConstraintChecker;
+use super::executor::WriteExecutor;
 use super::table_writer::commit_own;
 use super::update_delete::whole_rows;
 use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{collect, ready_within, start};
 
@@ -34,7 +35,7 @@ struct Candidates {
     snapshot: StatementSnapshot,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(super) async fn select_locked(
         &mut self,
         query: &BoundLock,
@@ -45,10 +46,11 @@ impl Session {
         let width = query.width;
         let PlannedQuery { mut columns, plan, .. } = self.plan_output(&query.rows, context).await?;
         let (offset, limit) = self.window(query, context).await?;
-        let (schema, plan) = (plan.schema(), self.watched.note(plan)?);
-        let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
+        let (schema, plan) = (plan.schema(), self.session.watched.note(plan)?);
+        let (rows, memory) =
+            collect(start(plan, &self.session.gateway, cancel)?, &schema, &self.session.gateway).await?;
         let candidates = Candidates { rows, width, tables: query.locked.clone(), snapshot };
-        let skips_changed = !self.keeps_snapshot();
+        let skips_changed = !self.session.keeps_snapshot();
         let mut checker = self.checker(None, catalog, candidates.snapshot.command, cancel);
         checker.is_shared = query.is_shared;
         if query.wait != RowWait::Wait {
@@ -68,7 +70,7 @@ impl Session {
     async fn window(&self, query: &BoundLock, context: &WriteContext<'_>) -> Result<(usize, usize), SqlError> {
         let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
         let PlannedQuery { plan, .. } = self.plan_output(window, context).await?;
-        let row = self.all_rows(plan, context.cancel).await?;
+        let row = self.session.all_rows(plan, context.cancel).await?;
         let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
             let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
             value

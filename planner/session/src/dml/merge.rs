@@ -16,43 +16,27 @@ use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::constraint_checker::may_have_twins;
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::update_delete::hashes_of_rows;
 use super::write_context::WriteContext;
-use crate::routines::Write;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(super) async fn merge(
-        &mut self,
-        merge: &BoundMerge,
-        context: &WriteContext<'_>,
-        snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
-        let scope = self.begin_parts()?;
-        let outcome = self.merge_actions(merge, context, snapshot).await;
-        self.end_parts(scope, outcome, context.cancel).await
-    }
-
-    async fn merge_actions(
         &mut self,
         merge: &BoundMerge,
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        for change in &merge.matched {
-            self.begin_write(context.catalog, &merge.table, Write::Change(change)).await?;
-        }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
         let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
         for insert in &merge.unmatched {
-            let Some(rows) = insert.source.query() else { continue };
             // The keys are checked with a later command, which sees the earlier actions.
-            let snapshot = self.statement_snapshot(context.cancel).await?;
+            let snapshot = self.session.statement_snapshot(context.cancel).await?;
             let mut writer = self.writer_for(insert, context, snapshot)?;
-            self.begin_write(context.catalog, &merge.table, Write::Insert(insert)).await?;
-            self.insert_query(&mut writer, rows, &insert.given, context).await?;
+            self.insert_query(&mut writer, insert, context).await?;
             count += self.finish(writer).await?;
         }
         Ok(Outcome::Done { tag: format!("MERGE {count}") })
@@ -61,16 +45,22 @@ impl Session {
     /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.
     async fn spool_join(&mut self, merge: &BoundMerge, context: &WriteContext<'_>) -> Result<SpooledRows, SqlError> {
         let plan = self.plan_output(&merge.join, context).await?.plan;
-        let plan = for_buffer(self.watched.note(plan)?);
+        let plan = for_buffer(self.session.watched.note(plan)?);
         let schema = plan.schema();
         let changed = (!merge.matched.is_empty()).then_some(merge.table.id);
-        let rows = self.start_plan(plan, changed, context.cancel).await?.map(|batch| {
+        let rows = self.session.run_plan(plan, changed, context.cancel).await?.map(|batch| {
             let batch = batch?;
             let has_action = neq(batch.column(batch.num_columns() - 1), &Int32Array::new_scalar(NO_ACTION))?;
             Ok(filter_record_batch(&batch, &has_action)?)
         });
-        let tasks = self.gateway.tasks_for(Texts::None);
+        let tasks = self.session.gateway.tasks_for(Texts::None);
         cancellable(context.cancel, SpooledRows::store(rows.boxed(), &schema, tasks)).await
+    }
+
+    fn note_merged_rows(&mut self, hashes: Option<Arc<HashSet<u128>>>) {
+        if let Some(triggers) = &mut self.session.write_state_mut().triggers {
+            triggers.merged_rows = hashes;
+        }
     }
 
     async fn merge_matched(
@@ -96,11 +86,14 @@ impl Session {
             affected.extend(hashes_of_rows(table, &changed.gone)?);
             found.push(changed);
         }
-        let (mut deleted, mut updated, affected) = (Vec::new(), Vec::new(), Arc::new(affected));
+        let (mut deleted, mut updated) = (Vec::new(), Vec::new());
+        // A trigger that replaced a row of any clause would leave two new rows for one.
+        self.note_merged_rows(Some(Arc::new(affected)));
         for (change, changed) in merge.matched.iter().zip(found) {
-            let changed = self.before_clause(table, changed, &affected, snapshot).await?;
+            let changed = self.before_change(table, changed, snapshot, context).await?;
             if change.assigned.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
+        self.note_merged_rows(None);
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
             let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
@@ -108,7 +101,7 @@ impl Session {
             count += gone.num_rows() as u64;
             let spares_twins = merge.is_volatile && may_have_twins(table)
                 || parts.iter().any(|part| part.splits_twins)
-                || self.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
+                || self.session.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
             let mut checker = self.checker(None, catalog, command, cancel);
             let applied = async {
                 let snapshot = match spares_twins {

@@ -8,12 +8,12 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::statement::BoundReturning;
 use meridian_planner_logical::spool::in_memory;
 
+use super::executor::WriteExecutor;
 use super::write_context::WriteContext;
 use crate::query::columns::stored_column;
-use crate::session::Session;
 use crate::stream::ready;
 
-impl Session {
+impl WriteExecutor<'_> {
     /// `written` has the rows that were written or deleted: the table's columns, then any carried from other tables.
     pub(crate) async fn returned(
         &self,
@@ -26,7 +26,7 @@ impl Session {
             return returned_columns(written.project(positions)?, tag);
         }
         let planned = self.plan_output(&returning.rows, &context.with_input(in_memory(written)?)).await?;
-        let rows = self.all_rows(planned.plan, context.cancel).await?;
+        let rows = self.session.all_rows(planned.plan, context.cancel).await?;
         Ok(Outcome::Rows { columns: planned.columns, schema: rows.schema(), rows: ready(rows), tag })
     }
 }

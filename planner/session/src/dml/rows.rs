@@ -7,40 +7,34 @@ use std::sync::Arc;
 
 use arrow::array::StructArray;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
+use arrow::compute::concat;
 use arrow::datatypes::{Schema, SchemaRef};
-use datafusion::common::DFSchema;
-use datafusion::logical_expr::{Expr, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::scalar::ScalarValue;
-use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack, with_elements};
 use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::typed_values::with_type;
-use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::statement::BoundInsert;
+use meridian_planner_binder::statement::BoundSource;
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
+use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
-use meridian_planner_logical::plan::{Assignment, Planning};
-use meridian_planner_syntax::statements::constraints::columns_in;
-use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
-use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{CHECK_VIOLATION, INVALID_OBJECT_DEFINITION, NOT_NULL_VIOLATION};
+use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
-use meridian_proto::{ColumnId, SqlType};
-use sqlparser::ast;
 
-use super::checks::Check;
-use super::copy_condition::{CopyCondition, loose_columns};
+use super::copy_condition::CopyCondition;
 
 /// Builds whole rows of a table from the columns that a statement provides.
 pub(crate) struct RowMaker {
@@ -49,7 +43,7 @@ pub(crate) struct RowMaker {
     pub given: Vec<usize>,
     sources: Vec<Source>,
     condition: Option<CopyCondition>,
-    checks: Vec<Check>,
+    checks: Vec<RowCheck>,
     /// Positions of the columns with enum types.
     enums: Vec<(usize, Arc<EnumType>)>,
     /// The type of each column, with composite types resolved.
@@ -60,6 +54,8 @@ pub(crate) struct RowMaker {
     format: Arc<Format>,
     /// Whether rows get only their defaults, since triggers come before all checks.
     is_draft: bool,
+    /// Whether a default can observe the side effects of another, so that they are evaluated row by row.
+    defaults_interfere: bool,
     /// Whether a default or a check is compiled for one statement only.
     is_tied_to_statement: bool,
 }
@@ -76,19 +72,20 @@ impl RowMaker {
     /// `given` are the positions of the columns that the statement provides.
     pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &Planning) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
+        let mut accesses = Vec::new();
         let columns = &with_domain_defaults(&table, planning).schema.columns;
         for (position, column) in columns.iter().enumerate() {
             if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
-                sources.push(Source::Stored(stored(&table, column, text, planning)?));
+                sources.push(Source::Stored(compile_generated(&table, column, text, planning)?));
                 continue;
             }
             sources.push(match given.iter().position(|given| *given == position) {
                 Some(index) => Source::Given(index),
-                None => default_of(planning, column)?.map_or(Source::Null, Source::Default),
+                None => compile_default(planning, column, &mut accesses)?.map_or(Source::Null, Source::Default),
             });
         }
         let format = Arc::clone(&planning.environment().format);
-        let checks = Check::all(&table, planning)?;
+        let checks = RowCheck::all(&table, planning)?;
         let mut enums = Vec::new();
         for (position, column) in table.schema.columns.iter().enumerate() {
             let oid = column.modifier.and_then(Modifier::type_oid).map(|oid| oid & !ARRAY_OID_BIT);
@@ -109,6 +106,7 @@ impl RowMaker {
             enums,
             format,
             is_draft: false,
+            defaults_interfere: StateAccess::interfere(&accesses),
             is_tied_to_statement: planning.is_tied_to_statement(),
         })
     }
@@ -120,7 +118,12 @@ impl RowMaker {
                 && !rows.calls_routine()
                 && !rows.calls(&|function| session::changes_settings(&function.name))
         };
-        !self.is_tied_to_statement && insert.source.query().is_none() && insert.queries().all(is_self_contained)
+        let has_own_columns =
+            matches!(&insert.source, BoundSource::Values(values, _) if values.width == insert.given.len());
+        !self.is_tied_to_statement
+            && has_own_columns
+            && insert.access.views.is_empty()
+            && insert.queries().all(is_self_contained)
     }
 
     /// Whether a provided NULL is the only reason for which a row can be refused.
@@ -143,11 +146,13 @@ impl RowMaker {
         (self.types[position] == SqlType::Uuid).then_some(position)
     }
 
-    /// Leaves checks to the time after BEFORE triggers, if they fire for `event`. An UPDATE keeps NOT NULL.
-    pub(crate) fn before(mut self, event: Option<TriggerEvent>) -> Self {
-        self.checks.retain(|_| event.is_none());
-        self.is_draft = event == Some(TriggerEvent::Insert);
-        self
+    /// Leaves generated columns and checks to the time after BEFORE triggers, if there are any.
+    pub(crate) fn before_triggers(self, has_triggers: bool) -> Self {
+        Self { is_draft: has_triggers, ..self }
+    }
+
+    pub(crate) fn is_draft(&self) -> bool {
+        self.is_draft
     }
 
     /// Skips rows that do not satisfy the condition.
@@ -159,15 +164,32 @@ impl RowMaker {
     /// Builds whole rows. `columns` are the provided columns, in the Arrow types of the table.
     pub(crate) fn complete(&self, columns: &[ArrayRef], rows: usize) -> Result<RecordBatch, SqlError> {
         let mut arrays = Vec::with_capacity(self.sources.len());
+        let mut evaluated =
+            if self.defaults_interfere && rows > 1 { self.defaults_by_row(rows)? } else { Vec::new() }.into_iter();
         for (source, column) in self.sources.iter().zip(&self.table.schema.columns) {
             let array = match source {
                 Source::Given(index) => Arc::clone(&columns[*index]),
-                Source::Default(default) => evaluate(default, rows)?,
+                Source::Default(default) => evaluated.next().map_or_else(|| evaluate(default, rows), Ok)?,
                 Source::Null | Source::Stored(_) => new_null_array(&column.sql_type.arrow(), rows),
             };
             arrays.push(fit(array, column)?);
         }
         self.checked(arrays, rows)
+    }
+
+    /// The columns that have defaults, with all calls for one row before those for the next.
+    fn defaults_by_row(&self, rows: usize) -> Result<Vec<ArrayRef>, SqlError> {
+        let defaults = self
+            .sources
+            .iter()
+            .filter_map(|source| if let Source::Default(default) = source { Some(default) } else { None });
+        let mut columns: Vec<_> = defaults.map(|default| (default, Vec::with_capacity(rows))).collect();
+        for _ in 0..rows {
+            for (default, values) in &mut columns {
+                values.push(evaluate(default, 1)?);
+            }
+        }
+        columns.iter().map(|(_, values)| Ok(concat(&values.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)).collect()
     }
 
     /// Computes the generated columns of whole rows, and checks the rows.
@@ -254,7 +276,8 @@ impl RowMaker {
         Ok(())
     }
 
-    fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
+    /// The detail of an error about a whole row.
+    pub(super) fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
         let value = |((array, of), _): ((&ArrayRef, &SqlType), &Column)| {
             let text = to_text(of, array, row, &self.format);
             text.map_or_else(|| "null".to_owned(), |text| cut(&text))
@@ -327,32 +350,6 @@ fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlEr
     Ok(expr.evaluate(&batch)?.into_array(rows)?)
 }
 
-/// The compiled expression of a GENERATED ALWAYS column.
-fn stored(table: &Table, column: &Column, text: &str, planning: &Planning) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
-    let expr = parse_expression(text)?;
-    let is_generated = |name: &String| {
-        let id = table.schema.position(name).map(|position| table.schema.columns[position].id);
-        id.is_some_and(|id| matches!(table.generated(id), Some(GeneratedKind::Stored(_))))
-    };
-    if let Some(name) = columns_in(&expr).iter().find(|name| is_generated(name)) {
-        let message = format!("cannot use generated column \"{name}\" in column generation expression");
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
-    }
-    let (columns, _) = loose_columns(table)?;
-    let value = planning.value(&expr, &columns, Assignment::to(Clause::Generation, &[column]))?.expr;
-    check_immutable(&value, "generation expression is not immutable")?;
-    planning.compile(value, &columns)
-}
-
-/// Refuses an expression whose value for one row changes with time.
-pub(crate) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError> {
-    let changes = |part: &Expr| {
-        let Expr::ScalarFunction(call) = part else { return Ok(false) };
-        Ok(call.func.signature().volatility == Volatility::Volatile || session::is_known(call.name()))
-    };
-    if expr.exists(changes)? { Err(SqlError::new(INVALID_OBJECT_DEFINITION, message)) } else { Ok(()) }
-}
-
 /// The table with the default of its domain for each column that has none of its own.
 fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Table> {
     let inherits = |column: &Column| column.default.is_none() && column.domain_oid().is_some();
@@ -364,24 +361,6 @@ fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Ta
         column.default = column.domain_oid().and_then(|oid| domains.by_oid(oid)?.value.default.clone());
     }
     Cow::Owned(table)
-}
-
-/// The compiled DEFAULT of a column.
-fn default_of(planning: &Planning, column: &Column) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
-    let Some(text) = &column.default else { return Ok(None) };
-    let schema = Arc::new(DFSchema::empty());
-    let value = planning.value(&parse_expression(text)?, &schema, Assignment::to(Clause::Default, &[column]))?;
-    planning.compile(value.expr, &schema).map(Some)
-}
-
-/// Evaluates a constant as a parameter of `sql_type`.
-pub(crate) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
-    let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
-    let column = Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None };
-    let value = planning.value(expr, &DFSchema::empty(), Assignment::to(Clause::Argument, &[&column]))?;
-    let value = planning.folded(value.expr)?;
-    let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;
-    Ok(with_type(value, &column.sql_type)?)
 }
 
 #[cfg(test)]

@@ -10,12 +10,11 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::Constraint;
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
-use crate::ddl::constraints::keys_of;
-use crate::session::Session;
+use super::executor::WriteExecutor;
+use crate::dml::table_keys::{keys_of, refers_to_itself};
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
@@ -29,7 +28,7 @@ pub(crate) struct TableWriter {
     pub cancel: CancellationToken,
     /// Rows that were inserted or updated.
     pub rows: u64,
-    /// All written rows; `None` without RETURNING.
+    /// All written rows; `None` without RETURNING and CHECK OPTION.
     pub returned: Option<Vec<RecordBatch>>,
     /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
     pub held: Vec<RecordBatch>,
@@ -96,8 +95,7 @@ impl TableWriter {
 
     /// Whether the next check must find the earlier rows on their data nodes.
     pub(crate) fn needs_own_rows(&self) -> bool {
-        let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);
-        referenced.any(|foreign| foreign.table == self.table.id) || self.watch.as_ref().is_some_and(Watch::is_full)
+        refers_to_itself(&self.table) || self.watch.as_ref().is_some_and(Watch::is_full)
     }
 
     async fn admit(
@@ -128,10 +126,10 @@ impl TableWriter {
     }
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Writes a batch of whole rows.
     pub(crate) async fn send(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
-        if self.code.is_firing() {
+        if self.is_firing() {
             return Box::pin(self.send_firing(writer, batch)).await;
         }
         self.renew(&mut writer.snapshot);
@@ -145,9 +143,9 @@ impl Session {
     /// Like [`Self::send`], for one of many batches. [`Self::flush_buffered`] must follow the last one.
     pub(crate) async fn send_buffered(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
         // Triggers may change the times of rows, or skip rows.
-        let due = match self.code.is_firing() {
+        let due = match self.is_firing() {
             true => Ok([writer.sparse.take(), vec![batch]].concat()),
-            false => writer.sparse.push(&writer.table, &self.gateway.cluster.catalog.current(), batch),
+            false => writer.sparse.push(&writer.table, &self.session.gateway.cluster.catalog.current(), batch),
         };
         for batch in due.inspect_err(|_| self.writes(&mut writer.own).note_chunk_overflow(&writer.table))? {
             self.send(writer, batch).await?;
@@ -187,7 +185,7 @@ impl Session {
             writer.snapshot.command.0 += 1;
             writer.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
         }
-        let is_firing = self.code.is_firing();
+        let is_firing = self.is_firing();
         let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
             if let Some(watch) = writer.watch.as_mut().filter(|_| is_firing) {
@@ -210,7 +208,7 @@ impl Session {
             [batch] => batch.clone(),
             all => concat_batches(all[0].schema_ref(), all)?,
         };
-        self.gateway.activity.usage.note_rows(&writer.table, batch.num_rows() as u64, 0, 0);
+        self.session.gateway.activity.usage.note_rows(&writer.table, batch.num_rows() as u64, 0, 0);
         let (writes, stamp) = (self.writes(&mut writer.own), writer.snapshot.stamp());
         if is_last {
             writes.finish_insert(&writer.table, batch, stamp).await?;
@@ -222,8 +220,8 @@ impl Session {
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
     pub(crate) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
-        self.send_held(&mut writer, self.transaction.is_none()).await?;
-        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
+        self.send_held(&mut writer, self.session.transaction.is_none()).await?;
+        if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;
         }
         commit_own(writer.own).await?;
@@ -231,10 +229,11 @@ impl Session {
     }
 
     pub(crate) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
-        self.transaction
+        self.session
+            .transaction
             .as_mut()
             .map_or(own, |open| open.writes_mut())
-            .get_or_insert_with(|| self.gateway.begin(self.pid))
+            .get_or_insert_with(|| self.session.gateway.begin(self.session.pid))
     }
 }
 

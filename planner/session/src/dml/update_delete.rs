@@ -8,7 +8,6 @@ mod pushed;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch};
@@ -22,9 +21,10 @@ use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, RowStream};
 use meridian_planner_binder::statement::BoundChange;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::row_expressions::{loose_columns, reads_column};
 use meridian_planner_logical::spool::numbered_fields;
 use meridian_planner_physical::keyed::KeyedExec;
-use meridian_planner_syntax::statements::constraints::is_computed_from;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedKind, Key};
@@ -32,29 +32,21 @@ use meridian_proto::object::TriggerEvent;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
 use super::constraint_checker::{ReplacedFilter, has_references, may_have_twins};
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
 use super::table_writer::commit_own;
 use super::write_context::{CacheLookup, WriteContext};
-use crate::ddl::constraints::referring;
+use crate::dml::table_keys::referring;
 use crate::query::explain::ChangePlan;
-use crate::routines::Write;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
-
-pub(crate) struct Ran {
-    pub outcome: Outcome,
-    pub row_count: u64,
-    pub plan: ChangePlan,
-    pub planning: Duration,
-}
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
 struct SearchPlan {
@@ -101,18 +93,16 @@ pub(crate) struct Changed {
     pub splits_twins: bool,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(crate) async fn run_change(
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Ran, SqlError> {
-        let started = Instant::now();
+    ) -> Result<Outcome, SqlError> {
         let cancel = context.cancel;
-        self.begin_write(context.catalog, &change.table, Write::Change(change)).await?;
         let (mut found, mut way) = Box::pin(self.plan_change(change, context)).await?;
-        let planning = started.elapsed();
+        self.session.watched.note_planned();
         if let Ok(pushed) = &mut way
             && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
         {
@@ -124,7 +114,7 @@ impl Session {
             Ok(pushed) => {
                 let (rows, returned) =
                     Box::pin(self.change_on_nodes(change, context, &found, &pushed, snapshot)).await?;
-                self.gateway.activity.usage.note_change(
+                self.session.gateway.activity.usage.note_change(
                     &change.table,
                     rows,
                     change.assigned.as_ref().map_or(0, |_| rows),
@@ -133,8 +123,8 @@ impl Session {
             }
             Err(_) => Box::pin(self.change_here(change, context, found, snapshot)).await?,
         };
-        let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
-        Ok(Ran { outcome, row_count, plan, planning })
+        self.session.watched.note_change(plan);
+        Ok(returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) }))
     }
 
     /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
@@ -147,12 +137,12 @@ impl Session {
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
-        let is_single = found.query.is::<KeyedExec>() && !self.code.is_firing();
+        let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
         let mut search = self.start_search(change, context, found).await?;
         let mut twins = self.twins_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
-        let touches_keys = touches_keys(change, table) || catalog.has_triggers(table.id);
+        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
@@ -162,7 +152,8 @@ impl Session {
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
             let Changed { gone, come, written, splits_twins } =
-                self.before_change(table, changed, &mut snapshot).await?;
+                self.before_change(table, changed, &mut snapshot, context).await?;
+            self.check_views(&change.checks, table, &come, context).await?;
             if let Some(returning) = &change.returning {
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
@@ -181,7 +172,7 @@ impl Session {
                 own = self.give_back(checker);
                 spared?;
             }
-            let is_all = search.is_done && self.transaction.is_none();
+            let is_all = search.is_done && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
                 true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
@@ -200,7 +191,7 @@ impl Session {
     fn twins_to_count(&self, search: &Search, snapshot: &mut StatementSnapshot) -> Option<Twins> {
         let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared);
         // The run for one node can be rolled back alone, so its tombstones need its own command.
-        let counts = search.plan.spares_twins || follows_spared || self.code.is_by_node();
+        let counts = search.plan.spares_twins || follows_spared || self.session.code_context().is_by_node;
         (counts && may_have_twins(&search.table)).then(|| {
             snapshot.unseen = snapshot.command;
             Twins::default()
@@ -245,26 +236,27 @@ impl Session {
             let plan =
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
             let spares_twins = may_have_twins(table) && picks_by_chance(&plan)?;
-            let query = self.uncut_plan(&plan, context.cancel).await?;
+            let query = self.session.uncut_plan(&plan, context.cancel).await?;
             if let CacheLookup::Failed(fingerprint) = lookup {
-                self.gateway.plans.note_failure(fingerprint);
+                self.session.gateway.plans.note_failure(fingerprint);
             }
             (query, spares_twins, false)
         };
         let width = table.schema.columns.len();
         let first_carried = width + usize::from(is_numbered);
         let carried = first_carried..first_carried + change.carried_count;
-        let mut written = table.schema.arrow();
-        if !carried.is_empty() {
-            let carried = numbered_fields(&query.schema().fields()[carried.clone()]);
-            written = Arc::new(Schema::new([&written.fields()[..], &carried.fields()[..]].concat()));
-        }
         let computed = change.computed.clone();
         let maker = change.assigned.as_ref().map(|assigned| {
             let given = (0..width).filter(|position| !assigned.contains(position) || computed.contains(position));
             RowMaker::new(Arc::clone(table), given.collect(), &planning)
         });
         let maker = maker.transpose()?.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let mut written =
+            if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { table.schema.arrow() };
+        if !carried.is_empty() {
+            let carried = numbered_fields(&query.schema().fields()[carried.clone()]);
+            written = Arc::new(Schema::new([&written.fields()[..], &carried.fields()[..]].concat()));
+        }
         let has_returning = change.returning.is_some();
         Ok(SearchPlan { query, is_ready, maker, computed, carried, written, has_returning, spares_twins, was_kept })
     }
@@ -290,7 +282,7 @@ impl Session {
 
     fn make_ready(&self, found: &mut SearchPlan, cancel: &CancellationToken) -> Result<(), SqlError> {
         if !std::mem::replace(&mut found.is_ready, true) {
-            found.query = self.runnable(Arc::clone(&found.query), cancel)?;
+            found.query = self.session.runnable(Arc::clone(&found.query), cancel)?;
         }
         Ok(())
     }
@@ -301,9 +293,9 @@ impl Session {
         context: &WriteContext<'_>,
         found: SearchPlan,
     ) -> Result<Search, SqlError> {
-        let query = self.watched.note(Arc::clone(&found.query))?;
-        let rows = self.start_plan(query, Some(change.table.id), context.cancel).await?;
-        let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
+        let query = self.session.watched.note(Arc::clone(&found.query))?;
+        let rows = self.session.run_plan(query, Some(change.table.id), context.cancel).await?;
+        let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
         Ok(Search {
             table: Arc::clone(&change.table),
             rows,
@@ -311,6 +303,7 @@ impl Session {
             seen: change.is_joined.then(HashSet::new),
             is_numbered: change.needs_numbers(),
             replaced: self
+                .session
                 .transaction
                 .as_ref()
                 .filter(|open| open.pinned().is_some())
@@ -400,11 +393,11 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
 }
 
 /// Whether the change may affect a key or a foreign key.
-fn touches_keys(change: &BoundChange, table: &Table) -> bool {
-    let reads_changed = |key: &Key| {
-        !key.is_plain()
-            && table.schema.columns.iter().any(|of| may_change(change, table, of.id) && is_computed_from(key, &of.name))
-    };
+fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
+    let table = &change.table;
+    let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
+    let reads_changed =
+        |key: &Key| key.parts.iter().chain(&key.condition).any(|text| reads_column(table, text, planning, &is_changed));
     let mut keys = table.constraints.iter().filter(|of| of.key().is_some() || of.foreign().is_some());
     keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
 }

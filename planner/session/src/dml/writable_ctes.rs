@@ -1,6 +1,7 @@
 //! Statements with several parts. The parts run one after the other at one snapshot, and see one another only through
 //! their results, as in PostgreSQL.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
@@ -14,65 +15,129 @@ use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_proto::TableId;
 
+use super::after_events::enqueue;
+use super::constraint_checker::Replaced;
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, collect, ready_within};
 
-impl Session {
-    /// Runs a statement with parts that write or lock rows.
+impl WriteExecutor<'_> {
+    /// Runs a MERGE, or a statement with parts that write or lock rows. Each row is replaced at most once.
     pub(super) async fn run_steps(
         &mut self,
         statement: &BoundStatement,
         context: &mut WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        self.open_mut()?.pin(Some(snapshot));
-        let mut scope = self.begin_parts()?;
-        let outcome = async {
-            let _results = self.run_parts(statement, context).await?;
-            if comes_first_in_postgresql(statement) {
-                self.check_before_actions(&mut scope)?;
-            }
-            self.run_main(&statement.main, context).await
+        self.queue_foreign_keys();
+        // A nested statement has its own snapshot, in which a row with the values of a replaced one is another row.
+        let mut enclosing = self.session.open_mut()?.replaced_mut().replace(Replaced::default());
+        let outcome = if statement.has_steps() {
+            let pinned = self.session.open_mut()?.pin(Some(snapshot));
+            let outcome = self.run_scheduled(statement, context).await;
+            self.session.open_mut()?.pin(pinned);
+            outcome
+        } else {
+            self.run_single(statement, None, context, snapshot).await
         };
-        let outcome = outcome.await;
-        self.open_mut()?.pin(None);
-        self.end_parts(scope, outcome, context.cancel).await
+        let replaced = self.session.open_mut()?.replaced_mut();
+        if let (Some(enclosing), Some(own), Ok(_)) = (&mut enclosing, replaced.take(), &outcome) {
+            enclosing.absorb(own);
+        }
+        *replaced = enclosing;
+        outcome
     }
 
-    /// Runs the stored parts, and adds their rows to the context. Returns the memory of writes' and locks' results.
-    pub(crate) async fn run_parts(
+    async fn run_scheduled(
         &mut self,
         statement: &BoundStatement,
         context: &mut WriteContext<'_>,
-    ) -> Result<Vec<MemoryReservation>, SqlError> {
-        let mut reservations = Vec::new();
-        // Without a record of replaced rows, the main operation could not skip those that a function has changed.
-        let is_exposed = self.code.parts().is_none() && !matches!(statement.main, BoundOperation::Insert(_));
-        let changed = statement.main.changed_table().filter(|_| is_exposed).map(|table| table.id);
-        for (index, part) in statement.parts.iter().enumerate().filter(|(_, part)| part.is_stored) {
-            let rows = if let BoundOperation::Query(cte) = &part.operation {
-                self.spool_cte(cte, changed, context).await?
+    ) -> Result<Outcome, SqlError> {
+        self.session.write_state_mut().has_changing_parts =
+            statement.operations().any(|operation| operation.changed_table().is_some());
+        // The main operation begins before it reads any part.
+        self.begin_operation(&statement.main, context.catalog).await?;
+        self.session.write_state_mut().triggers.iter_mut().for_each(|triggers| triggers.at_end.clear());
+        let mut results = Vec::new();
+        let mut postponed = HashMap::new();
+        for index in statement.first_parts() {
+            let earlier = std::mem::take(&mut self.session.write_state_mut().queue);
+            results.push(self.run_part(statement, index, context).await?);
+            let queue = &mut self.session.write_state_mut().queue;
+            let events = std::mem::replace(queue, earlier);
+            if statement.after_main.contains(&index) {
+                postponed.insert(index, events);
             } else {
-                let snapshot = self.statement_snapshot(context.cancel).await?;
-                let outcome = self.run_operation(&part.operation, context, snapshot).await?;
-                let Outcome::Rows { schema, rows, .. } = outcome else { continue };
-                let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
-                reservations.push(memory);
-                in_memory(&rows)?
-            };
-            context.stored.parts.insert(index, rows);
+                enqueue(queue, events);
+            }
         }
-        Ok(reservations)
+        let outcome = self.run_main(&statement.main, context).await?;
+        self.session.watched.note_main();
+        for index in &statement.after_main {
+            match postponed.remove(index) {
+                Some(events) => enqueue(&mut self.session.write_state_mut().queue, events),
+                None => results.push(self.run_part(statement, *index, context).await?),
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Runs the parts of the query that fills a new table, which only read and lock. Returns their results' memory.
+    pub(super) async fn run_parts_of_definition(
+        &mut self,
+        statement: &BoundStatement,
+        context: &mut WriteContext<'_>,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Vec<MemoryReservation>, SqlError> {
+        let mut results = Vec::new();
+        for index in statement.first_parts() {
+            for used in statement.parts[index].operation.table_uses() {
+                context.catalog.check_use(&used)?;
+                let checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
+                let locked = checker.lock_related(used.table, false).await;
+                self.give_back(checker);
+                locked?;
+            }
+            let pinned = self.session.open_mut()?.pin(Some(snapshot.clone()));
+            let result = self.run_part(statement, index, context).await;
+            self.session.open_mut()?.pin(pinned);
+            results.extend(result?);
+        }
+        Ok(results)
+    }
+
+    /// Runs a stored part, and adds its rows to the context. Returns the memory of a write's or a lock's result.
+    pub(super) async fn run_part(
+        &mut self,
+        statement: &BoundStatement,
+        index: usize,
+        context: &mut WriteContext<'_>,
+    ) -> Result<Option<MemoryReservation>, SqlError> {
+        let operation = &statement.parts[index].operation;
+        if let BoundOperation::Query(cte) = operation {
+            // Without a pinned snapshot, the main operation could not skip the rows that a function has changed.
+            let is_exposed = !statement.has_steps() && !matches!(statement.main, BoundOperation::Insert(_));
+            let changed = statement.main.changed_table().filter(|_| is_exposed).map(|table| table.id);
+            let rows = self.spool_cte(cte, changed, context).await?;
+            context.stored.parts.insert(index, rows);
+            return Ok(None);
+        }
+        let snapshot = self.session.statement_snapshot(context.cancel).await?;
+        let outcome = self.run_operation(operation, None, context, snapshot).await?;
+        let Outcome::Rows { schema, rows, .. } = outcome else { return Ok(None) };
+        let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
+        context.stored.parts.insert(index, in_memory(&rows)?);
+        Ok(Some(memory))
     }
 
     async fn run_main(&mut self, main: &BoundOperation, context: &WriteContext<'_>) -> Result<Outcome, SqlError> {
-        let snapshot = self.statement_snapshot(context.cancel).await?;
-        match self.run_operation(main, context, snapshot).await? {
+        let snapshot = self.session.statement_snapshot(context.cancel).await?;
+        match self.run_operation(main, None, context, snapshot).await? {
             // The rows are read before the commit, so that their errors undo the parts.
             Outcome::Rows { columns, schema, rows, tag } => {
-                let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
+                let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
                 Ok(Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
             }
             outcome => Ok(outcome),
@@ -87,20 +152,10 @@ impl Session {
         context: &WriteContext<'_>,
     ) -> Result<Arc<dyn TableProvider>, SqlError> {
         let plan = self.planning_in(context).for_spool(&cte.query, &context.stored)?;
-        let plan = for_buffer(self.physical(&plan, context.cancel).await?);
+        let plan = for_buffer(self.session.physical(&plan, context.cancel).await?);
         let schema = plan.schema();
-        let rows = self.start_plan(plan, changed, context.cancel).await?;
-        let tasks = self.gateway.tasks_for(Texts::None);
+        let rows = self.session.run_plan(plan, changed, context.cancel).await?;
+        let tasks = self.session.gateway.tasks_for(Texts::None);
         Ok(Arc::new(cancellable(context.cancel, SpooledRows::store(rows, &schema, tasks)).await?))
     }
-}
-
-/// Whether PostgreSQL checks the main operation's references before any action of a foreign key. It runs the writes
-/// that nothing reads last, and their actions with them.
-fn comes_first_in_postgresql(statement: &BoundStatement) -> bool {
-    let has_one_action = match &statement.main {
-        BoundOperation::Insert(insert) => insert.update().is_none(),
-        other => matches!(other, BoundOperation::Change(_)),
-    };
-    has_one_action && !statement.parts.iter().any(|part| part.feeds_main && part.operation.changed_table().is_some())
 }

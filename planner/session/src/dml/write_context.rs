@@ -8,6 +8,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
+use meridian_planner_binder::statement::BoundStatement;
 use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -17,9 +18,11 @@ use meridian_planner_syntax::fingerprint::Fingerprint;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use crate::plan_cache::Asked;
 use crate::query::PlannedQuery;
-use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
 
 pub(crate) struct WriteContext<'a> {
@@ -29,7 +32,15 @@ pub(crate) struct WriteContext<'a> {
     pub stored: StoredRows,
     /// The statement's text, and the query whose plan it finds in the cache.
     pub cacheable: Option<(&'a Fingerprint, &'a OutputQuery)>,
-    environment: OnceLock<Arc<Environment>>,
+    pub(super) environment: OnceLock<Arc<Environment>>,
+}
+
+/// A statement that has its table locks and privileges, with the snapshot at which it was bound.
+pub(crate) struct LockedWrite {
+    pub bound: BoundStatement,
+    pub snapshot: StatementSnapshot,
+    pub catalog: StatementCatalog,
+    pub environment: Arc<Environment>,
 }
 
 pub(super) enum CacheLookup<'a> {
@@ -61,18 +72,18 @@ impl<'a> WriteContext<'a> {
     }
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(crate) fn planning_in<'a>(&'a self, context: &WriteContext<'a>) -> Planning<'a> {
-        Planning::new(&self.gateway.base, self.environment_in(context), context.catalog)
+        Planning::new(&self.session.gateway.base, self.environment_in(context), context.catalog)
     }
 
     /// All plans get the same clocks. A trigger may have opened a transaction or changed settings, though.
     fn environment_in(&self, context: &WriteContext<'_>) -> Arc<Environment> {
-        let first = context.environment.get_or_init(|| self.environment());
-        if !self.code.has_run_code() {
+        let first = context.environment.get_or_init(|| self.session.environment());
+        if !self.session.code_context().has_run_code {
             return Arc::clone(first);
         }
-        let now = Arc::unwrap_or_clone(self.environment());
+        let now = Arc::unwrap_or_clone(self.session.environment());
         Arc::new(Environment { statement_us: first.statement_us.max(now.transaction_us), ..now })
     }
 
@@ -87,7 +98,12 @@ impl Session {
             let columns = traced_columns(&planned.plan, planned.columns.clone());
             (planning.optimize(planned)?, columns)
         };
-        Ok(PlannedQuery { columns, plan: self.physical(&plan, context.cancel).await?, was_kept: false })
+        Ok(PlannedQuery {
+            columns,
+            plan: self.session.physical(&plan, context.cancel).await?,
+            was_kept: false,
+            locks_rows: false,
+        })
     }
 
     /// Like [`Self::plan_output`], with a cached plan if there is one.
@@ -102,7 +118,7 @@ impl Session {
         }
         let planned = self.plan_output(rows, context).await?;
         if let CacheLookup::Failed(fingerprint) = lookup {
-            self.gateway.plans.note_failure(fingerprint);
+            self.session.gateway.plans.note_failure(fingerprint);
         }
         Ok(planned.plan)
     }
@@ -114,7 +130,8 @@ impl Session {
     ) -> Result<CacheLookup<'a>, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
         // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
-        let may_be_cached = self.keeps_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
+        let may_be_cached =
+            self.session.keeps_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
         let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
         let Some((fingerprint, _)) = cacheable else { return Ok(CacheLookup::Missing) };
         let asked = Asked {
@@ -122,11 +139,11 @@ impl Session {
             parameters,
             environment: &self.environment_in(context),
             catalog,
-            base: &self.gateway.base,
+            base: &self.session.gateway.base,
             change: Some(rows),
-            takes_short_way: self.takes_short_way(catalog),
+            takes_short_way: self.session.takes_short_way(catalog),
         };
-        match self.plan_kept(&asked, cancel).await {
+        match self.session.plan_kept(&asked, cancel).await {
             Ok(planned) => Ok(planned.map_or(CacheLookup::Missing, CacheLookup::Found)),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");

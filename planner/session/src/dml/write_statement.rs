@@ -1,139 +1,175 @@
-//! The way of every statement that writes or locks rows: table locks, a snapshot, the binder, privileges, and then its
-//! operations.
+//! The way of every statement that writes or locks rows: a snapshot, the binder, table locks, privileges, its
+//! operations, and then their AFTER events.
+
+use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
-use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::spool::StoredRows;
-use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::writes::WriteSyntax;
-use meridian_proto::SqlType;
+use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, WITH_CHECK_OPTION_VIOLATION};
+use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::write_context::WriteContext;
-use crate::dispatch::{Described, or_texts};
-use crate::query::{learn, learn_of};
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
+use super::write_context::{LockedWrite, WriteContext};
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(crate) async fn write(
         &mut self,
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let syntax = syntax_of(statement)?;
-        let (snapshot, catalog) = self.lock_targets(syntax, cancel).await?;
-        let mut context = WriteContext::new(&catalog, parameters, cancel);
-        let bound = self.bind_write(syntax, &context)?;
-        context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
-        if matches!(statement, Statement::Steps(_)) {
-            return Box::pin(self.run_steps(&bound, &mut context, snapshot)).await;
-        }
-        if !bound.parts.is_empty() {
-            Box::pin(self.run_parts(&bound, &mut context)).await?;
-        }
-        match (&bound.main, syntax) {
-            (BoundOperation::Insert(insert), WriteSyntax::Insert(first)) => {
-                Box::pin(self.insert(insert, Some(first), &context, snapshot)).await
-            }
-            (main, _) => self.run_operation(main, &context, snapshot).await,
-        }
+        self.run(syntax_of(statement)?, parameters, cancel).await
     }
 
-    /// Locks all tables of a statement, and takes its snapshot.
-    pub(crate) async fn lock_targets(
+    /// Runs a query in which the binder has found row locks.
+    pub(crate) async fn run_query(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let statement = WriteStatement::of_query(&*query.tree()?);
+        self.run(WriteSyntax::Other(&statement), parameters, cancel).await
+    }
+
+    pub(crate) async fn run(
         &mut self,
         syntax: WriteSyntax<'_>,
+        parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
-        match syntax {
-            WriteSyntax::Insert(insert) => {
-                self.check_may_write("INSERT")?;
-                self.snapshot_to_write(&insert.target.name, cancel).await
+    ) -> Result<Outcome, SqlError> {
+        let LockedWrite { bound, snapshot, catalog, environment } =
+            self.bind_and_lock(syntax, parameters, cancel).await?;
+        let mut context = WriteContext::new(&catalog, parameters, cancel);
+        context.environment = environment.into();
+        context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
+        let outcome = match syntax {
+            _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {
+                Box::pin(self.run_steps(&bound, &mut context, snapshot)).await
             }
-            WriteSyntax::Other(write) => {
-                self.check_may_write(write.command)?;
-                let targets: Vec<_> = write.tables.iter().map(|(name, mode)| (name, *mode)).collect();
-                self.snapshot_with_locks(&targets, cancel).await
+            WriteSyntax::Insert(insert) if !self.session.watched.is_explained => {
+                self.run_single(&bound, Some(insert), &mut context, snapshot).await
             }
-        }
+            _ => self.run_single(&bound, None, &mut context, snapshot).await,
+        };
+        self.end_writes(outcome, &catalog, cancel).await.map_err(|error| without_hidden_values(error, &bound, &catalog))
     }
 
-    /// Binds a statement, and checks that its role may run all its operations.
-    pub(crate) fn bind_write(
-        &self,
+    /// Binds a statement, and locks the tables that it turns out to write. It is bound again if it has waited for DDL.
+    pub(super) async fn bind_and_lock(
+        &mut self,
         syntax: WriteSyntax<'_>,
-        context: &WriteContext<'_>,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<LockedWrite, SqlError> {
+        let bind = |session: &Session, catalog: &StatementCatalog| {
+            let planning = session.planning(catalog).with_parameters(parameters);
+            let bound = planning.bind_write(syntax);
+            let locks = match &bound {
+                _ if planning.environment().read_only => Vec::new(),
+                Ok(bound) => bound.table_uses().map(|used| (used.table.id, used.lock)).collect(),
+                // The holder of a lock may be adding the very column that is missing.
+                Err(_) => catalog.named.ids().into_iter().map(|table| (table, LockMode::RowShare)).collect(),
+            };
+            ((bound, Arc::clone(planning.environment())), locks)
+        };
+        let (snapshot, mut catalog, (bound, environment)) = self.session.snapshot_with_locks(bind, cancel).await?;
+        if let Some(command) = bound.iter().flat_map(BoundStatement::operations).find_map(BoundOperation::command) {
+            self.session.check_may_write(command)?;
+        }
+        let bound = self.authorized(bound, &mut catalog)?;
+        Ok(LockedWrite { bound, snapshot, catalog, environment })
+    }
+
+    /// Checks that the role may run all operations of a statement.
+    pub(crate) fn authorized(
+        &self,
+        bound: Result<BoundStatement, SqlError>,
+        catalog: &mut StatementCatalog,
     ) -> Result<BoundStatement, SqlError> {
-        let bound = bind(&self.planning_in(context).with_parameters(context.parameters), syntax);
-        // The schema change that a write waits for may add the very column that it names. FOR UPDATE does not wait.
+        // The schema change that a write waits for may mend its error. FOR UPDATE does not wait.
         if !bound.as_ref().is_ok_and(|bound| matches!(bound.main, BoundOperation::Lock(_)) && bound.parts.is_empty()) {
-            self.check_unclaimed(&context.catalog.view)?;
+            self.session.check_unclaimed(&catalog.view)?;
         }
         let bound = bound?;
-        for (table, privileges) in bound.operations().flat_map(BoundOperation::privileges) {
-            if privileges.has(Privileges::INSERT) {
-                context.catalog.check_takes_rows(table)?;
+        for used in bound.table_uses() {
+            catalog.check_use(&used)?;
+            if used.privileges.has(Privileges::INSERT) {
+                catalog.check_takes_rows(used.table)?;
+                if !used.access.views.is_empty() {
+                    Arc::make_mut(&mut catalog.overlay).inserted_through_views.push(used.table.id);
+                }
             }
-            context.catalog.check_table(table, privileges)?;
         }
         Ok(bound)
     }
 
-    pub(crate) async fn run_operation(
+    /// Runs a statement whose parts only read. With its `syntax`, an INSERT may begin a run.
+    pub(super) async fn run_single(
+        &mut self,
+        statement: &BoundStatement,
+        syntax: Option<&Arc<Insert>>,
+        context: &mut WriteContext<'_>,
+        snapshot: StatementSnapshot,
+    ) -> Result<Outcome, SqlError> {
+        for index in statement.first_parts() {
+            Box::pin(self.run_part(statement, index, context)).await?;
+        }
+        self.run_operation(&statement.main, syntax, context, snapshot).await
+    }
+
+    pub(super) async fn run_operation(
         &mut self,
         operation: &BoundOperation,
+        syntax: Option<&Arc<Insert>>,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        match operation {
+        let started = self.session.watched.start_operation();
+        self.begin_operation(operation, context.catalog).await?;
+        let outcome = match operation {
             BoundOperation::Query(rows) => {
                 let planned = Box::pin(self.plan_output(rows, context)).await?;
                 let schema = planned.plan.schema();
-                let rows = Box::pin(self.start_plan(planned.plan, None, context.cancel)).await?;
-                Ok(Outcome::Rows { columns: planned.columns, schema, rows, tag: "SELECT" })
+                let plan = self.session.watched.note(planned.plan)?;
+                let rows = self.session.run_plan(plan, None, context.cancel).await?;
+                Outcome::Rows { columns: planned.columns, schema, rows, tag: "SELECT" }
             }
-            BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await,
-            BoundOperation::Insert(insert) => Box::pin(self.insert(insert, None, context, snapshot)).await,
-            BoundOperation::Change(change) => Ok(Box::pin(self.run_change(change, context, snapshot)).await?.outcome),
-            BoundOperation::Merge(merge) => Box::pin(self.merge(merge, context, snapshot)).await,
+            BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await?,
+            BoundOperation::Insert(insert) => Box::pin(self.insert(insert, syntax, context, snapshot)).await?,
+            BoundOperation::Change(change) => Box::pin(self.run_change(change, context, snapshot)).await?,
+            BoundOperation::Merge(merge) => Box::pin(self.merge(merge, context, snapshot)).await?,
+        };
+        self.end_operation();
+        match started {
+            Some(started) => Box::pin(self.session.note_operation(operation, outcome, started)).await,
+            None => Ok(outcome),
         }
-    }
-
-    pub(crate) fn describe_write(
-        &self,
-        catalog: &StatementCatalog,
-        statement: &Statement,
-        known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
-        let planning = self.planning(catalog).with_types(known);
-        let bound = bind(&planning, syntax_of(statement)?)?;
-        let mut known = known.to_vec();
-        bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
-        learn_of(&planning, &mut known);
-        let Some((rows, width)) = bound.main.result() else { return Ok((or_texts(known), None)) };
-        let planned = planning.output(rows, &StoredRows::default())?;
-        let mut columns = traced_columns(&planned.plan, planned.columns);
-        columns.truncate(width);
-        Ok((or_texts(known), Some(columns)))
     }
 }
 
-fn syntax_of(statement: &Statement) -> Result<WriteSyntax<'_>, SqlError> {
+pub(crate) fn syntax_of(statement: &Statement) -> Result<WriteSyntax<'_>, SqlError> {
     statement.as_write().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement writes no rows"))
 }
 
-fn bind(planning: &Planning<'_>, syntax: WriteSyntax<'_>) -> Result<BoundStatement, SqlError> {
-    match syntax {
-        WriteSyntax::Insert(insert) => planning.bind_insert(insert),
-        WriteSyntax::Other(write) => planning.bind_statement(&write.tree),
-    }
+/// The detail of a violation quotes stored values, which the role may have no other way to read.
+fn without_hidden_values(mut error: SqlError, statement: &BoundStatement, catalog: &StatementCatalog) -> SqlError {
+    let is_hidden = |used: TableUse<'_>| {
+        let has_only_given_values = used.privileges == Privileges::INSERT && used.access.views.is_empty();
+        !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
+    };
+    let is_violation = error.about.is_some() || error.sqlstate == WITH_CHECK_OPTION_VIOLATION;
+    error.detail.take_if(|_| is_violation && statement.table_uses().any(is_hidden));
+    error
 }

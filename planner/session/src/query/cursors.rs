@@ -113,11 +113,16 @@ impl Session {
         if self.cursors.by_name.contains_key(name) {
             return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
-        let schema = plan.schema();
+        let PlannedQuery { columns, plan, locks_rows, .. } = self.plan_or_fill(query, parameters, cancel).await?;
         // The query runs longer than this statement, so it needs a cancellation token of its own.
         let stop = CancellationToken::new();
-        let source = start(plan, &self.gateway, &stop)?;
+        let (columns, schema, source) = match locks_rows {
+            false => (columns, plan.schema(), start(plan, &self.gateway, &stop)?),
+            true => match Box::pin(self.dml().run_query(query, parameters, cancel)).await? {
+                Outcome::Rows { columns, schema, rows, .. } => (columns, schema, rows),
+                other => return Ok(other),
+            },
+        };
         let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
         let is_committed = self.transaction.is_none();
         if is_committed {

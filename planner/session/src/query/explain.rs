@@ -11,14 +11,15 @@ use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundMerge, BoundOperation, BoundSource};
+use meridian_planner_binder::statement::{
+    BoundChange, BoundInsert, BoundMerge, BoundOperation, BoundSource, ConflictKey,
+};
 use meridian_planner_physical::explain::{Actual, Document, Drawing, Node, Shown, tables_of};
 use meridian_planner_physical::joins::{StagedExec, measured};
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
-use meridian_planner_syntax::statements::insert::ConflictTarget;
-use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use tokio::time::Instant;
@@ -29,6 +30,7 @@ use super::columns::column;
 use crate::dml::write_context::WriteContext;
 use crate::session::Session;
 use crate::settings::texts;
+use crate::stream::{collect, ready_within};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -52,6 +54,8 @@ enum Part {
     /// The number of rows of VALUES.
     Values(usize),
     Write(Write),
+    /// The main operation, and the parts that write or lock rows.
+    Steps(Box<Part>, Vec<Part>),
 }
 
 struct Write {
@@ -80,11 +84,35 @@ pub(crate) struct Watched {
     /// `None` for any other statement.
     plans: Option<Vec<Plan>>,
     first_started: Option<Instant>,
+    /// The plan of the running UPDATE or DELETE.
+    change: Option<ChangePlan>,
+    /// The finished operations, the main one first.
+    operations: Vec<(Part, bool)>,
     /// Whether the statement is under EXPLAIN, with or without ANALYZE.
     pub is_explained: bool,
 }
 
 impl Watched {
+    /// `None` unless the operation is measured.
+    pub(crate) fn start_operation(&self) -> Option<Instant> {
+        self.plans.as_ref().map(|_| Instant::now())
+    }
+
+    pub(crate) fn note_planned(&mut self) {
+        self.first_started = self.first_started.or_else(|| self.start_operation());
+    }
+
+    pub(crate) fn note_change(&mut self, plan: ChangePlan) {
+        self.change = self.plans.as_ref().map(|_| plan);
+    }
+
+    /// Notes that the last operation was the main one.
+    pub(crate) fn note_main(&mut self) {
+        if !self.operations.is_empty() {
+            self.operations.rotate_right(1);
+        }
+    }
+
     /// The plan to run in place of this one.
     pub(crate) fn note(&mut self, plan: Plan) -> Result<Plan, SqlError> {
         let Some(plans) = &mut self.plans else { return Ok(plan) };
@@ -115,15 +143,8 @@ impl Session {
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
             Statement::Refused(error) => return Err(error.clone()),
             _ => {
-                let syntax = statement
-                    .as_write()
-                    .filter(|_| !matches!(statement, Statement::Steps(_)))
-                    .ok_or_else(not_explained)?;
-                self.watched =
-                    Watched { plans: options.analyze.then(Vec::new), first_started: None, is_explained: true };
-                let explained = Box::pin(self.explain_write(options, syntax, parameters, cancel)).await;
-                self.watched = Watched::default();
-                explained?
+                let syntax = statement.as_write().ok_or_else(not_explained)?;
+                Box::pin(self.explain_write(options, syntax, parameters, cancel)).await?
             }
         };
         for plan in explained.part.plans() {
@@ -160,7 +181,11 @@ impl Session {
         self.watched.is_explained = true;
         let planned = self.plan_or_fill(query, parameters, cancel).await;
         self.watched.is_explained = false;
-        let PlannedQuery { mut plan, was_kept, .. } = planned?;
+        let PlannedQuery { mut plan, was_kept, locks_rows, .. } = planned?;
+        if locks_rows {
+            let statement = WriteStatement::of_query(&*query.tree()?);
+            return Box::pin(self.explain_write(options, WriteSyntax::Other(&statement), parameters, cancel)).await;
+        }
         let (planning, mut execution) = (started.elapsed(), None);
         if options.analyze {
             plan = measured(&plan)?;
@@ -179,66 +204,107 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Explained, SqlError> {
         let started = Instant::now();
-        let (snapshot, catalog) = match options.analyze {
-            true => self.lock_targets(syntax, cancel).await.map(|(snapshot, catalog)| (Some(snapshot), catalog))?,
-            false => (None, self.catalog_now(cancel).await?),
+        self.watched = Watched { plans: options.analyze.then(Vec::new), is_explained: true, ..Watched::default() };
+        let result = match options.analyze {
+            true => self.dml().run(syntax, parameters, cancel).await.map(drop),
+            false => self.plan_write(syntax, parameters, cancel).await,
         };
+        let Watched { first_started, operations, .. } = std::mem::take(&mut self.watched);
+        result?;
+        let mut operations = operations.into_iter();
+        let (main, was_kept) = operations.next().ok_or_else(not_explained)?;
+        let part = Part::Steps(Box::new(main), operations.map(|(part, _)| part).collect());
+        let planning =
+            if options.analyze { first_started.map(|first| first - started) } else { Some(started.elapsed()) };
+        let execution = options.analyze.then(|| started.elapsed() - planning.unwrap_or_default());
+        Ok(Explained { part, was_kept, planning, execution })
+    }
+
+    async fn plan_write(
+        &mut self,
+        syntax: WriteSyntax<'_>,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mut catalog = self.catalog_now(cancel).await?;
+        let bound = self.planning(&catalog).with_parameters(parameters).bind_write(syntax);
+        let bound = self.dml().authorized(bound, &mut catalog)?;
         let mut context = WriteContext::new(&catalog, parameters, cancel);
-        let bound = self.bind_write(syntax, &context)?;
         context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
-        let Some(snapshot) = snapshot else {
-            let (part, was_kept) = self.plan_operation(&bound.main, &context).await?;
-            return Ok(Explained { part, was_kept, planning: Some(started.elapsed()), execution: None });
+        context.stored.is_explained = true;
+        // The plan of a CTE that only reads is shown within those of its readers.
+        let is_shown = |operation: &&BoundOperation| {
+            std::ptr::eq(*operation, &bound.main) || !matches!(operation, BoundOperation::Query(_))
         };
-        let binding = started.elapsed();
-        self.run_parts(&bound, &mut context).await?;
-        let (was_kept, mut part, rows, planning) = if let BoundOperation::Change(change) = &bound.main {
-            let mut ran = self.run_change(change, &context, snapshot).await?;
-            ran.plan.rows = self.watched_plans().pop().unwrap_or(ran.plan.rows);
-            (
-                ran.plan.was_kept,
-                Part::Write(Write::of_change(change, ran.plan)),
-                ran.row_count,
-                Some(binding + ran.planning),
-            )
-        } else {
-            let rows = count_of(self.run_operation(&bound.main, &context, snapshot).await?).await?;
-            let part = Part::of_operation(&bound.main, self.watched_plans().into_iter().next())?;
-            (false, part, rows, self.watched.first_started.map(|first| first - started))
-        };
-        let execution = started.elapsed() - planning.unwrap_or_default();
-        if let Part::Write(write) = &mut part {
-            write.actual = Some(Actual::within(rows, execution));
+        let shown: Vec<_> = bound.operations().filter(is_shown).collect();
+        for operation in shown {
+            let planned = self.plan_operation(operation, &context).await?;
+            self.watched.operations.push(planned);
         }
-        Ok(Explained { part, was_kept, planning, execution: Some(execution) })
+        self.watched.note_main();
+        Ok(())
+    }
+
+    /// Notes the plan and the row count of an operation that has run under EXPLAIN ANALYZE.
+    pub(crate) async fn note_operation(
+        &mut self,
+        operation: &BoundOperation,
+        outcome: Outcome,
+        started: Instant,
+    ) -> Result<Outcome, SqlError> {
+        let (count, outcome) = match outcome {
+            Outcome::Rows { columns, schema, rows, tag } => {
+                let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
+                (rows.num_rows() as u64, Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
+            }
+            Outcome::Done { ref tag } => {
+                (tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0), outcome)
+            }
+            other => (0, other),
+        };
+        let first = self.watched.plans.replace(Vec::new()).into_iter().flatten().next();
+        let (was_kept, mut part) = match (operation, self.watched.change.take()) {
+            (BoundOperation::Change(change), Some(mut plan)) => {
+                plan.rows = first.unwrap_or(plan.rows);
+                (plan.was_kept, Part::Write(Write::of_change(change, plan)))
+            }
+            _ => (false, Part::of_operation(operation, first)?),
+        };
+        if let Part::Write(write) = &mut part {
+            let started = self.watched.first_started.map_or(started, |first| first.max(started));
+            write.actual = Some(Actual::within(count, started.elapsed()));
+        }
+        self.watched.operations.push((part, was_kept));
+        Ok(outcome)
     }
 
     /// Plans an operation without running it. Also returns whether the plan was cached.
     async fn plan_operation(
-        &self,
+        &mut self,
         operation: &BoundOperation,
         context: &WriteContext<'_>,
     ) -> Result<(Part, bool), SqlError> {
         let rows = match operation {
             BoundOperation::Change(change) => {
-                let plan = self.plan_of_change(change, context).await?;
+                let plan = self.dml().plan_of_change(change, context).await?;
                 let was_kept = plan.was_kept;
                 return Ok((Part::Write(Write::of_change(change, plan)), was_kept));
             }
             BoundOperation::Query(rows) => Some(rows),
             BoundOperation::Lock(lock) => Some(&lock.rows),
-            BoundOperation::Insert(insert) => insert.source.query(),
+            BoundOperation::Insert(insert) => {
+                if let Some(conflict) = &insert.conflict {
+                    self.planning(context.catalog).arbiters(&insert.table, &conflict.key)?;
+                }
+                insert.source.query()
+            }
             BoundOperation::Merge(merge) => Some(&merge.join),
         };
         let plan = match rows {
-            Some(rows) => Some(self.plan_output(rows, context).await?.plan),
+            Some(rows) => Some(self.dml().plan_output(rows, context).await?.plan),
             None => None,
         };
         Ok((Part::of_operation(operation, plan)?, false))
-    }
-
-    fn watched_plans(&mut self) -> Vec<Plan> {
-        self.watched.plans.take().unwrap_or_default()
     }
 
     /// Whether the role may read all scanned tables. It may change a table without that.
@@ -280,6 +346,7 @@ impl Part {
     /// `plan` is that of the operation's first query.
     fn of_operation(operation: &BoundOperation, plan: Option<Plan>) -> Result<Self, SqlError> {
         match (operation, plan) {
+            (BoundOperation::Query(_), Some(plan)) => Ok(Self::Query(plan)),
             (BoundOperation::Lock(_), Some(plan)) => Ok(Self::Locked(plan)),
             (BoundOperation::Insert(insert), plan) => Ok(Self::Write(Write::of_insert(insert, plan))),
             (BoundOperation::Merge(merge), Some(join)) => Ok(Self::Write(Write::of_merge(merge, join))),
@@ -296,6 +363,7 @@ impl Part {
         match self {
             Self::Query(plan) | Self::Broadcast(plan) | Self::Locked(plan) => vec![plan],
             Self::Values(_) => Vec::new(),
+            Self::Steps(main, others) => main.plans().into_iter().chain(others.iter().flat_map(Self::plans)).collect(),
             Self::Write(write) => write.sources.iter().flat_map(Self::plans).collect(),
         }
     }
@@ -306,6 +374,9 @@ impl Part {
             Self::Broadcast(plan) => drawing.query(plan).below("Broadcast"),
             Self::Locked(plan) => drawing.query(plan).below("LockRows"),
             Self::Values(rows) => drawing.values(*rows),
+            Self::Steps(main, others) => {
+                main.draw(drawing).with_children(others.iter().map(|other| other.draw(drawing).below("CTE")).collect())
+            }
             Self::Write(write) => {
                 let sources = write.sources.iter().map(|source| source.draw(drawing)).collect();
                 let mut node = drawing.write(write.operation, &write.table, sources, write.actual);
@@ -340,10 +411,10 @@ impl Write {
         let mut write = Self::new("Insert", &insert.table.name, source.into_iter().collect());
         if let Some(conflict) = &insert.conflict {
             let resolution = if conflict.update.is_some() { "UPDATE" } else { "NOTHING" };
-            let key = match &conflict.target {
-                ConflictTarget::Any => String::new(),
-                ConflictTarget::Parts(parts, _) => parts.join(", "),
-                ConflictTarget::Constraint(name) => name.clone(),
+            let key = match &conflict.key {
+                ConflictKey::Any => String::new(),
+                ConflictKey::Inferred(key) => key.names.join(", "),
+                ConflictKey::Constraint(name) => name.clone(),
             };
             write.details = vec![("Conflict Resolution", resolution.to_owned()), ("Conflict Key", key)];
         }
@@ -372,15 +443,6 @@ pub(crate) fn text_of(value: &ScalarValue, sql_type: &SqlType, format: &Format) 
 
 fn shapes_plans(parameter: &str) -> bool {
     parameter.starts_with("meridian.enable_") || matches!(parameter, "search_path" | "TimeZone")
-}
-
-/// The number of rows that a statement has written.
-async fn count_of(outcome: Outcome) -> Result<u64, SqlError> {
-    match outcome {
-        Outcome::Rows { rows, .. } => rows.try_fold(0, async |count, batch| Ok(count + batch.num_rows() as u64)).await,
-        Outcome::Done { tag } => Ok(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)),
-        _ => Ok(0),
-    }
 }
 
 fn not_explained() -> SqlError {

@@ -50,7 +50,7 @@ impl Session {
             let snapshot =
                 if targets.len() > 1 { Some(self.statement_snapshot(&self.code.cancel()).await?) } else { None };
             for target in targets {
-                self.end_run(false).await?;
+                self.dml().end_run(false).await?;
                 let open = self.open_mut()?;
                 let (mark, before) = (open.mark(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));
@@ -101,11 +101,8 @@ impl Session {
             Statement::Query(_) => true,
             Statement::Change(change) => {
                 let catalog = self.current_catalog();
-                change
-                    .tables
-                    .iter()
-                    .filter_map(|(name, _)| catalog.resolve(name))
-                    .any(|table| table.hypertable().is_some())
+                let bound = self.planning(&catalog).bind_statement(&change.tree);
+                bound.is_ok_and(|bound| bound.table_uses().any(|used| used.table.hypertable().is_some()))
             }
             _ => false,
         }

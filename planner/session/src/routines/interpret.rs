@@ -119,13 +119,11 @@ impl<'s> Interpreter<'s> {
 
     /// Runs a block with handlers. A caught error undoes the block's changes of the database, but not of variables.
     async fn run_guarded(&mut self, frame: &mut Frame, block: &Block) -> Result<Flow, SqlError> {
-        self.session.end_run(false).await?;
+        self.session.dml().end_run(false).await?;
         let (mark, settings) = (self.session.open_mut()?.mark(), self.session.settings().clone());
         let may_commit = std::mem::take(&mut self.session.code.level.may_commit);
-        let had_handler = std::mem::replace(&mut self.session.code.level.has_handler, true);
         let result = self.run_lines(frame, &block.body).await;
         self.session.code.level.may_commit = may_commit;
-        self.session.code.level.has_handler = had_handler;
         let Err(error) = result else { return result };
         let Some(handler) = block.handlers.iter().find(|handler| handler.catches(&error.sqlstate)) else {
             return Err(error);

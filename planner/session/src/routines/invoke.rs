@@ -147,7 +147,7 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<(StatementCatalog, Vec<Datum>), SqlError> {
         let cancel = self.code.cancel();
-        self.end_run(false).await?;
+        self.dml().end_run(false).await?;
         let mut values = Vec::new();
         if let Some(query) = &call.arguments {
             let outcome = self.select(&Query::of_tree(Arc::clone(query)), parameters, &cancel).await?;
@@ -273,13 +273,13 @@ impl Session {
             return self.run_body(callee, frame).await;
         }
         // INSERTs must not share a run with those of another role or search path.
-        Box::pin(self.end_run(false)).await?;
+        Box::pin(self.dml().end_run(false)).await?;
         let (level, mut before) = (self.code.level.clone(), Vec::new());
         let result = match self.enter_scope(callee, &mut before) {
             Ok(()) => self.run_body(callee, frame).await,
             failed => failed,
         };
-        let result = if result.is_ok() { Box::pin(self.end_run(false)).await } else { result };
+        let result = if result.is_ok() { Box::pin(self.dml().end_run(false)).await } else { result };
         before.into_iter().rev().for_each(|(name, value)| self.settings().assign(&name, Some(value), true));
         self.code.level = level;
         result

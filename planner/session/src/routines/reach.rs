@@ -9,7 +9,7 @@ use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::Trigger;
 
 use super::state::Body;
-use crate::ddl::constraints::referring;
+use crate::dml::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
 pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
@@ -13,24 +12,21 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::routines::datum::Type;
-use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_syntax::routines::program::{Program, Sql};
 use meridian_planner_syntax::routines::template::Placeholder;
 use meridian_planner_syntax::statement::Statement;
-use meridian_proto::catalog::Table;
-use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, STATEMENT_TOO_COMPLEX};
 use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
-use crate::dml::constraint_checker::StatementParts;
+use crate::dml::write_state::WriteState;
 use crate::query::explain::Watched;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::transaction::open::{Extent, OpenTransaction};
-use crate::transaction::savepoints::Mark;
 
 /// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
 const DEPTH_MAX: usize = 50;
@@ -53,8 +49,6 @@ pub(super) struct Level {
     pub trigger_depth: i32,
     /// Whether COMMIT and ROLLBACK are allowed.
     pub may_commit: bool,
-    /// Whether a block with EXCEPTION encloses the code.
-    pub has_handler: bool,
     /// OID of the innermost routine with settings of its own; 0 if there is none.
     pub scope: u32,
     pub is_in_definer: bool,
@@ -72,22 +66,7 @@ pub(super) struct Running {
     /// Whether the transaction was opened for the statement's code, and ends with the statement.
     pub owns_transaction: bool,
     pub has_run_code: bool,
-    pub firing: Option<Box<Firing>>,
-    /// `None` unless the statement has several parts.
-    pub parts: Option<StatementParts>,
-}
-
-/// The triggers of a statement.
-pub(super) struct Firing {
-    pub catalog: StatementCatalog,
-    pub start: Mark,
-    /// The statement's tables and events, in the order in which their statement triggers fired.
-    pub events: Vec<(Arc<Table>, TriggerEvent)>,
-    /// Columns that the statement sets, for UPDATE OF.
-    pub set_columns: Vec<(TableId, String)>,
-    /// Old and new rows that wait for AFTER triggers.
-    pub queue: Vec<(Arc<Table>, RecordBatch, RecordBatch)>,
-    pub queued_bytes: usize,
+    pub writes: WriteState,
 }
 
 /// Parsed and compiled code. It depends on the catalog, the settings and the transaction's start.
@@ -161,40 +140,9 @@ impl Code {
         *self.host.caller() = Caller::default();
     }
 
-    pub(crate) fn parts(&self) -> Option<&StatementParts> {
-        self.running.parts.as_ref()
-    }
-
-    pub(crate) fn parts_mut(&mut self) -> &mut Option<StatementParts> {
-        &mut self.running.parts
-    }
-
-    pub(crate) fn has_run_code(&self) -> bool {
-        self.running.has_run_code
-    }
-
-    pub(crate) fn is_firing(&self) -> bool {
-        self.running.firing.is_some()
-    }
-
-    /// Whether the planned statement calls a volatile function, or an outer statement is about to change the table.
-    pub(crate) fn watches(&self, table: TableId) -> bool {
-        self.host.expects_writes.load(Ordering::Relaxed) || self.level.pending.iter().any(|(id, _)| *id == table)
-    }
-
-    /// Whether `distributed_exec` runs the statement once for each data node, at one snapshot.
-    pub(crate) fn is_by_node(&self) -> bool {
-        self.level.node.is_some()
-    }
-
     /// Whether the running statement is one of a routine or a DO block.
     pub(crate) fn is_nested(&self) -> bool {
         self.level.depth > 0
-    }
-
-    /// Whether a routine may catch the running statement's error, which therefore cannot wait for an outer statement.
-    pub(crate) fn has_handler(&self) -> bool {
-        self.level.has_handler
     }
 
     pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
@@ -218,7 +166,7 @@ impl Code {
 }
 
 impl Session {
-    /// Executes a statement once, with its AFTER triggers.
+    /// Executes a statement once.
     pub(crate) async fn attempt(
         &mut self,
         statement: &Statement,
@@ -240,16 +188,13 @@ impl Session {
         }
     }
 
-    /// Fires the statement's AFTER triggers, and ends the transaction that was opened for its code.
-    pub(crate) async fn end_statement<T>(&mut self, mut result: Result<T, SqlError>) -> Result<T, SqlError> {
+    /// Ends the transaction that was opened for the statement's code.
+    pub(crate) async fn end_statement<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
         if self.transaction.is_none() {
             self.gateway.table_locks.end(self.pid);
         }
         if !self.code.running.has_run_code {
             return result;
-        }
-        if result.is_ok() && self.code.is_firing() {
-            result = Box::pin(self.fire_at_end()).await.and(result);
         }
         if self.code.level.depth == 0 {
             self.code.cache = Cache::default();
@@ -270,14 +215,6 @@ impl Session {
             self.code.running.owns_transaction = true;
         }
         self.transaction.iter_mut().for_each(OpenTransaction::share);
-    }
-
-    /// Gives a statement a new number after its code has run, so that its checks see the code's rows.
-    pub(crate) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
-        if let Some(open) = self.transaction.as_mut().filter(|_| self.code.running.has_run_code) {
-            open.continue_after(snapshot.command);
-            snapshot.command = open.next_command();
-        }
     }
 
     /// Sets the running statement aside. The caller must pass the state to [`Self::resume`].
@@ -301,7 +238,7 @@ impl Session {
         mut result: Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         if result.is_ok() {
-            result = Box::pin(self.end_run(false)).await.and(result);
+            result = Box::pin(self.dml().end_run(false)).await.and(result);
         }
         self.transaction.iter_mut().for_each(OpenTransaction::settle);
         let Suspended { level, running, named, pinned, watched } = suspended;

@@ -51,7 +51,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_workspaces()?;
-        if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
+        if let Some(outcome) = self.dml().continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }
         let ticket = clock_us().unsigned_abs();

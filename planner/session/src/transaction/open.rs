@@ -12,7 +12,7 @@ use meridian_proto::{CatalogVersion, CommandId, TableId, Ts};
 use super::savepoints::Savepoint;
 use crate::context::GatewayContext;
 use crate::dml::constraint_checker::{Deferral, Replaced};
-use crate::dml::insert_run::Inserts;
+use crate::dml::insert::run::Inserts;
 use crate::statement_snapshot::StatementSnapshot;
 
 #[derive(Default)]

@@ -31,9 +31,6 @@ use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
 
-/// A table that a statement names, and the weak mode in which the statement locks it.
-type Target<'a> = (&'a Name, LockMode);
-
 impl Session {
     /// The snapshot and catalog of a statement that writes to a table.
     pub(crate) async fn snapshot_to_write(
@@ -41,22 +38,26 @@ impl Session {
         name: &Name,
         cancel: &CancellationToken,
     ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
-        self.snapshot_with_locks(&[(name, LockMode::RowExclusive)], cancel).await
+        let resolve = |_: &Self, catalog: &StatementCatalog| {
+            ((), catalog.resolve(name).map(|table| (table.id, LockMode::RowExclusive)).into_iter().collect())
+        };
+        self.snapshot_with_locks(resolve, cancel).await.map(|(snapshot, catalog, ())| (snapshot, catalog))
     }
 
-    /// Locks tables, and returns a snapshot that lies after the end of every conflicting lock on them. A second
-    /// timestamp is needed only if a definition or a strong lock has changed since the first.
-    pub(crate) async fn snapshot_with_locks(
+    /// Locks the tables that `resolve` finds. Returns a snapshot that lies after the end of every conflicting lock.
+    /// A second timestamp is needed only if a definition or a strong lock has changed since the first.
+    pub(crate) async fn snapshot_with_locks<T>(
         &mut self,
-        targets: &[Target<'_>],
+        resolve: impl Fn(&Self, &StatementCatalog) -> (T, Vec<(TableId, LockMode)>),
         cancel: &CancellationToken,
-    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
+    ) -> Result<(StatementSnapshot, StatementCatalog, T), SqlError> {
+        let used_before = self.named.ids();
         let (mark, mut taken) = (next_number(), Vec::new());
         loop {
             let snapshot = self.statement_snapshot(cancel).await?;
             let catalog = self.statement_catalog(&snapshot);
-            let wanted: Vec<(TableId, LockMode)> =
-                targets.iter().filter_map(|(name, mode)| Some((shared_table(&catalog, name)?, *mode))).collect();
+            let (resolved, mut wanted) = resolve(self, &catalog);
+            wanted.retain(|(table, _)| is_shared(&catalog.view, *table));
             let (locks, mut is_new) = (&self.gateway.table_locks, false);
             if taken.iter().any(|lock| !wanted.contains(lock)) {
                 // A name has passed to another table during the wait.
@@ -75,8 +76,10 @@ impl Session {
                 is_new = true;
             }
             if !is_new || self.gateway.cluster.catalog.current().has_definitions_of(&snapshot.view) {
-                return Ok((snapshot, catalog));
+                return Ok((snapshot, catalog, resolved));
             }
+            // The statement has read nothing by the old definitions.
+            self.named.retain(&used_before);
         }
     }
 
@@ -310,12 +313,6 @@ impl ConstraintChecker {
 /// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
 fn is_shared(view: &CatalogView, table: TableId) -> bool {
     view.table(table).is_some_and(|stored| workspace_of(&stored.namespace).is_none())
-}
-
-/// The shared table of a name. It does not count as used yet, since the name may pass to another during a wait.
-fn shared_table(catalog: &StatementCatalog, name: &Name) -> Option<TableId> {
-    let table = catalog.overlay.find(&catalog.view, catalog.namespace_of(name)?, &name.name)?;
-    is_shared(&catalog.view, table.id).then_some(table.id)
 }
 
 /// Whether two views have a table with the same definition and triggers.

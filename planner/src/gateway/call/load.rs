@@ -56,7 +56,7 @@ impl Call {
         let target = self.start_load(table, keys.schema_ref()).await?;
         // The load finds a bad value again, and skips its row.
         if let Ok(keys) = target.import(keys, &self.session.format()) {
-            cancellable(&self.cancel, self.session.lock_points(keys)).await?;
+            cancellable(&self.cancel, self.session.dml().lock_points(keys)).await?;
         }
         self.finish_load().await.map(drop)
     }
@@ -100,7 +100,7 @@ impl Call {
 
     async fn load_at_once(&mut self, target: &Target, rows: &RecordBatch) -> Result<(), SqlError> {
         self.load_batch(target, rows).await?;
-        cancellable(&self.cancel, self.session.copy_flush()).await
+        cancellable(&self.cancel, self.session.dml().copy_flush()).await
     }
 
     async fn load_point_batch(
@@ -111,7 +111,7 @@ impl Call {
     ) -> Result<Vec<Rejected>, SqlError> {
         let format = self.session.format();
         let convert = |rows: &RecordBatch| target.import(rows, &format);
-        cancellable(&self.cancel, self.session.copy_points(rows, identity_count, &convert)).await
+        cancellable(&self.cancel, self.session.dml().copy_points(rows, identity_count, &convert)).await
     }
 
     pub async fn start_load(&mut self, table: &Name, schema: &Schema) -> Result<Target, SqlError> {
@@ -135,13 +135,13 @@ impl Call {
         for start in (0..rows.num_rows().max(1)).step_by(PIECE_ROWS) {
             let piece = rows.slice(start, PIECE_ROWS.min(rows.num_rows() - start));
             let columns = target.0.iter().map(|(name, _)| name).zip(target.import(&piece, &format)?);
-            cancellable(&self.cancel, self.session.copy_batch(RecordBatch::try_from_iter(columns)?)).await?;
+            cancellable(&self.cancel, self.session.dml().copy_batch(RecordBatch::try_from_iter(columns)?)).await?;
         }
         Ok(())
     }
 
     pub async fn finish_load(&mut self) -> Result<u64, SqlError> {
-        let rows = self.session.copy_finish().await?;
+        let rows = self.session.dml().copy_finish().await?;
         self.door.counters.rows_copied.add(rows);
         self.recorder.note_changed(rows);
         finish_text(&mut self.recorder, &self.session, &self.copy);

@@ -42,16 +42,17 @@ const DECODER_SHARE_BYTES: usize = 8 << 20;
 pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: CopyIn) -> Result<String, Failure> {
     let Connection { wire, session, door, .. } = connection;
     let is_binary = copy.options.format == CopyFormat::Binary;
+    session.dml().check_copy_as_whole();
     backend::copy_in_response(wire.output(), is_binary, copy.columns.len());
     let transferred = match wire.flush().await {
         Ok(()) => transfer(wire, session, running, copy, Arc::clone(&door.budget)).await,
         Err(error) => Err(error.into()),
     };
     if let Err(failure) = transferred {
-        session.copy_abort(&reason(&failure)).await;
+        session.dml().copy_abort(&reason(&failure)).await;
         return Err(failure);
     }
-    let finished = running.watch(wire, session.copy_finish()).await;
+    let finished = running.watch(wire, session.dml().copy_finish()).await;
     let rows = finished.map_err(|error| running.explain(error))?;
     door.counters.rows_copied.add(rows);
     Ok(format!("COPY {rows}"))
@@ -188,8 +189,8 @@ async fn decode(
 async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlError>>) -> Result<(), SqlError> {
     while let Some(decoded) = batches.recv().await {
         match decoded? {
-            Decoded::Batch(batch, _held) => session.copy_batch(batch).await?,
-            Decoded::End => return session.copy_flush().await,
+            Decoded::Batch(batch, _held) => session.dml().copy_batch(batch).await?,
+            Decoded::End => return session.dml().copy_flush().await,
         }
     }
     Err(decoder_lost())

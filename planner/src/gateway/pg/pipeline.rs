@@ -42,7 +42,7 @@ impl Connection<'_> {
     /// nothing was done.
     pub(super) async fn insert_bound(&mut self, bind: &Bind) -> Result<bool, Failure> {
         let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
-        if !self.session.takes_bound_rows() || !ahead.encoding.is_utf8() {
+        if !self.session.dml().takes_bound_rows() || !ahead.encoding.is_utf8() {
             return Ok(false);
         }
         let declared = match bind.statement.as_str() {
@@ -59,16 +59,18 @@ impl Connection<'_> {
         let bound = Bound { oids, values: &bind.parameters, is_binary: &is_binary };
         let bytes = self.wire.ahead().len() - ahead.rest.len();
         self.recorder.start();
-        if self.session.bound_rows_have_keys() {
+        if self.session.dml().bound_rows_have_keys() {
             let running = self.start(CancellationToken::new());
             self.session.begin_statement(Some(&text.logged));
-            let admitted = self.session.admit_bound(&bind.statement, unnamed, &bound, running.token());
+            let mut dml = self.session.dml();
+            let admitted = dml.admit_bound(&bind.statement, unnamed, &bound, running.token());
             if !Box::pin(running.watch(self.wire, admitted)).await.map_err(|error| running.explain(error))? {
                 return Ok(false);
             }
         }
         let is_done = self
             .session
+            .dml()
             .insert_bound(&bind.statement, unnamed, &bound)
             .map_err(|(number, error)| in_parameter(error.into(), "", number))?;
         if is_done {
@@ -83,7 +85,7 @@ impl Connection<'_> {
 
     /// The batch that begins with this Bind, if there is one.
     pub(super) fn batch_from(&mut self, first: &Bind) -> Option<Batch> {
-        if !self.session.takes_batches() {
+        if !self.session.dml().takes_batches() {
             return None;
         }
         self.batch_max = self.batch_max.saturating_add(1);
@@ -118,7 +120,7 @@ impl Connection<'_> {
     }
 
     /// The parameters as columns; `None` if an execution needs the general way.
-    fn columns_of(&self, saved: &Saved, binds: &[&Bind]) -> Option<Vec<ArrayRef>> {
+    fn columns_of(&mut self, saved: &Saved, binds: &[&Bind]) -> Option<Vec<ArrayRef>> {
         let first = binds
             .first()
             .filter(|first| self.wire.encoding().is_utf8() && saved.oids.len() <= first.parameters.len())?;
@@ -127,7 +129,7 @@ impl Connection<'_> {
         let executions: Vec<_> =
             alike.map(|bind| Bound { oids: &saved.oids, values: &bind.parameters, is_binary: &is_binary }).collect();
         let prepared = saved.prepared.as_ref().filter(|_| executions.len() == binds.len())?;
-        self.session.columns_of_batch(prepared, &executions)
+        self.session.dml().columns_of_batch(prepared, &executions)
     }
 
     /// Executes and answers a batch. Returns false if nothing was done.
@@ -137,7 +139,7 @@ impl Connection<'_> {
         self.session.begin_statement(Some(&batch.saved.text.logged));
         self.recorder.start();
         let counts =
-            running.watch(self.wire, self.session.execute_batch(prepared, &batch.values, running.token())).await;
+            running.watch(self.wire, self.session.dml().execute_batch(prepared, &batch.values, running.token())).await;
         let Some(counts) = counts.map_err(|error| running.explain(error))? else {
             // Smaller batches close in on a refused row, and fit between two upserts of one key.
             self.batch_max = batch.is_described.len() / 4;

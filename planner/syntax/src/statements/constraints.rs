@@ -81,35 +81,6 @@ pub fn is_computed_from(key: &Key, column: &str) -> bool {
         .any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
 }
 
-/// An expression without the differences between spellings: parentheses, case, table names, and casts to text.
-pub fn normalized(text: &str) -> Result<ast::Expr, SqlError> {
-    let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::new(identifier(name)));
-    let mut expr = parse_expression(text)?;
-    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-        match expr {
-            ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, .. } => {
-                *expr = ast::Expr::clone(inner)
-            }
-            ast::Expr::Identifier(name) => *expr = column(name),
-            ast::Expr::CompoundIdentifier(names) => *expr = column(&names[names.len() - 1]),
-            ast::Expr::Function(call) => call.name = vec![ast::Ident::new(call.name.to_string().to_lowercase())].into(),
-            _ => {}
-        }
-        ControlFlow::Continue(())
-    });
-    Ok(expr)
-}
-
-/// The operands of the ANDs in a normalized condition.
-pub fn conjuncts(condition: ast::Expr) -> Vec<ast::Expr> {
-    match condition {
-        ast::Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
-            [conjuncts(*left), conjuncts(*right)].concat()
-        }
-        other => vec![other],
-    }
-}
-
 /// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` behind SET.
 pub(crate) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);

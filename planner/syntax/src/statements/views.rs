@@ -100,6 +100,10 @@ pub fn check_option(reloptions: &[String]) -> String {
     value_of(reloptions, CHECK_OPTION).unwrap_or("none").to_uppercase()
 }
 
+pub fn has_check_option(options: &ViewOptions) -> bool {
+    value_of(&options.reloptions, CHECK_OPTION).is_some()
+}
+
 fn value_of<'a>(reloptions: &'a [String], name: &str) -> Option<&'a str> {
     reloptions.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
 }

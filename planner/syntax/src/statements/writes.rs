@@ -1,17 +1,15 @@
-//! Parses statements that write or lock rows, and lists the tables that they lock before they are bound.
+//! Parses statements that write or lock rows.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_proto::table_lock::LockMode;
 use sqlparser::ast;
 
-use super::insert::{Insert, InsertSource, target_of};
+use super::insert::{Insert, InsertSource};
 use super::insert_values::Values;
-use super::update_delete::{ChangeClauses, WriteTarget};
+use super::update_delete::ChangeClauses;
 use crate::fingerprint::Fingerprint;
-use crate::name::{Name, object_name};
 use crate::statement::Statement;
 use crate::tokens::{Cursor, tokenize};
 use crate::trees::parse_sql;
@@ -23,11 +21,14 @@ pub struct WriteStatement {
     pub tree: ast::Statement,
     /// The key of the cached plan.
     pub fingerprint: Option<Fingerprint>,
-    /// The first operation, as the error of a read-only transaction names it.
-    pub command: &'static str,
-    /// The table locks. They precede the snapshot, whose catalog the binder needs.
-    pub tables: Vec<(Name, LockMode)>,
     pub has_returning: bool,
+}
+
+impl WriteStatement {
+    /// A query in which the binder has found row locks.
+    pub fn of_query(query: &ast::Query) -> Self {
+        Self { tree: ast::Statement::Query(Box::new(query.clone())), fingerprint: None, has_returning: false }
+    }
 }
 
 /// Any statement that writes or locks rows. A single INSERT has no tree, since its VALUES may never be parsed.
@@ -106,13 +107,14 @@ pub fn writes_or_locks(tree: &impl ast::Visit) -> bool {
 pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statement, SqlError> {
     let mut search = OperationSearch::default();
     tree.walk(&mut search).break_value().map_or(Ok(()), Err)?;
-    let OperationSearch { commands, tables, has_returning } = search;
+    let OperationSearch { operation_count, has_returning } = search;
     let (main, with) = match &tree {
         ast::Statement::Query(query) => (write_of(query).unwrap_or(&tree), query.with.as_ref()),
         write => (write, None),
     };
     let variant = match main {
-        _ if commands.len() > 1 => Statement::Steps,
+        _ if operation_count == 0 => return Err(cursor.error()),
+        _ if operation_count > 1 => Statement::Steps,
         ast::Statement::Query(query) if query.locks.is_empty() => Statement::Steps,
         ast::Statement::Query(_) => Statement::LockingQuery,
         ast::Statement::Merge(_) => Statement::Merge,
@@ -122,13 +124,12 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
         _ => Statement::Change,
     };
     match tree {
-        ast::Statement::Insert(insert) if commands.len() == 1 => single_insert(insert, None, cursor),
+        ast::Statement::Insert(insert) if operation_count == 1 => single_insert(insert, None, cursor),
         tree => {
             let is_single =
-                commands.len() == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
+                operation_count == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
             let fingerprint = fingerprint_of(cursor, has_returning && is_single);
-            let command = *commands.first().ok_or_else(|| cursor.error())?;
-            Ok(variant(Arc::new(WriteStatement { tree, fingerprint, command, tables, has_returning })))
+            Ok(variant(Arc::new(WriteStatement { tree, fingerprint, has_returning })))
         }
     }
 }
@@ -153,45 +154,21 @@ fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerpr
 /// Finds the writes and the queries with row locks.
 #[derive(Default)]
 struct OperationSearch {
-    commands: Vec<&'static str>,
-    tables: Vec<(Name, LockMode)>,
+    operation_count: usize,
     has_returning: bool,
 }
 
 impl OperationSearch {
     fn note_write(&mut self, statement: &ast::Statement) -> Result<(), SqlError> {
-        let (command, target, has_returning) = match statement {
+        self.has_returning |= match statement {
             ast::Statement::Query(_) => return Ok(()),
-            ast::Statement::Insert(insert) => ("INSERT", target_of(insert)?, insert.returning.is_some()),
-            ast::Statement::Merge(merge) => ("MERGE", WriteTarget::of_factor(&merge.table)?, false),
-            other => {
-                let ChangeClauses { target, assignments, returning, .. } = ChangeClauses::try_new(other)?;
-                (if assignments.is_some() { "UPDATE" } else { "DELETE" }, target, returning.is_some())
-            }
+            ast::Statement::Insert(insert) => insert.returning.is_some(),
+            ast::Statement::Merge(_) => false,
+            other => ChangeClauses::try_new(other)?.returning.is_some(),
         };
-        self.commands.push(command);
-        self.tables.push((target.name, LockMode::RowExclusive));
-        self.has_returning |= has_returning;
+        self.operation_count += 1;
         Ok(())
     }
-
-    /// A name may turn out to mean a CTE. A table of that name then has a weak lock that it does not need.
-    fn note_locked(&mut self, from: &ast::TableWithJoins, locks: &[ast::LockClause]) {
-        for factor in std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)) {
-            if let ast::TableFactor::NestedJoin { table_with_joins, .. } = factor {
-                self.note_locked(table_with_joins, locks);
-            } else if let Ok(table) = WriteTarget::of_factor(factor)
-                && locks.iter().any(|lock| applies_to(lock, table.visible_name()))
-            {
-                self.tables.push((table.name, LockMode::RowShare));
-            }
-        }
-    }
-}
-
-/// Whether a clause such as FOR UPDATE covers the relation with this alias.
-pub fn applies_to(lock: &ast::LockClause, alias: &str) -> bool {
-    lock.of.as_ref().is_none_or(|name| object_name(name).is_ok_and(|name| name.name == alias))
 }
 
 impl ast::Visitor for OperationSearch {
@@ -202,16 +179,7 @@ impl ast::Visitor for OperationSearch {
     }
 
     fn post_visit_query(&mut self, query: &ast::Query) -> ControlFlow<SqlError> {
-        if !query.locks.is_empty() {
-            self.commands.push("SELECT FOR UPDATE");
-            let mut body = query.body.as_ref();
-            while let ast::SetExpr::Query(inner) = body {
-                body = &inner.body;
-            }
-            for from in body.as_select().into_iter().flat_map(|select| &select.from) {
-                self.note_locked(from, &query.locks);
-            }
-        }
+        self.operation_count += usize::from(!query.locks.is_empty());
         ControlFlow::Continue(())
     }
 }

@@ -25,10 +25,10 @@ pub use ports::Port;
 pub use postgres::{Postgres, postgres_program, unprivileged};
 pub use proxy::Proxy;
 pub use raw_client::{RawClient, Unread};
-pub use script::{Judge, record_script, run_script};
+pub use script::{Judge, WriteMode, record_script, run_script, run_writes_together};
 pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
-pub use twins::Twins;
+pub use twins::{Answer, Twins, answer};
 
 use std::time::{Duration, Instant};
 

@@ -23,10 +23,35 @@ impl RawClient {
         self.send(Some(b'Q'), &[sql.as_bytes(), b"\0"].concat());
     }
 
+    /// Executes a statement for each set of integers before one Sync, as `executemany` does. Returns the count in the
+    /// last command tag, or an SQLSTATE.
+    pub fn batch<const N: usize>(&mut self, sql: &str, runs: &[[usize; N]]) -> Result<u64, String> {
+        const INT4: u32 = 23;
+        let count = (N as u16).to_be_bytes();
+        let parse = [&[0], sql.as_bytes(), &[0], &count, &INT4.to_be_bytes().repeat(N)].concat();
+        let mut all = message(Some(b'P'), &parse);
+        for values in runs {
+            let binary = values.iter().flat_map(|value| [4, *value as u32]).flat_map(u32::to_be_bytes).collect();
+            all.extend(message(Some(b'B'), &[vec![0, 0, 0, 1, 0, 1], count.to_vec(), binary, vec![0, 0]].concat()));
+            all.extend(message(Some(b'E'), &[0; 5]));
+        }
+        all.extend(message(Some(b'S'), &[]));
+        self.0.write_all(&all).expect("an open connection");
+        let mut result = Ok(0);
+        loop {
+            let (kind, body) = self.next();
+            let text = String::from_utf8_lossy(&body);
+            match kind {
+                b'C' => result = Ok(text.rsplit([' ', '\0']).find_map(|word| word.parse().ok()).unwrap_or(0)),
+                b'E' => result = Err(text.split('\0').find_map(|field| field.strip_prefix('C')).unwrap().to_owned()),
+                b'Z' => return result,
+                _ => {}
+            }
+        }
+    }
+
     fn send(&mut self, kind: Option<u8>, body: &[u8]) {
-        let length = (body.len() as u32 + 4).to_be_bytes();
-        let message = [kind.as_slice(), &length, body].concat();
-        self.0.write_all(&message).expect("an open connection");
+        self.0.write_all(&message(kind, body)).expect("an open connection");
     }
 
     /// Kind and body of the next message.
@@ -43,6 +68,10 @@ impl RawClient {
     pub fn is_closed(&mut self) -> bool {
         self.0.read(&mut [0]).is_ok_and(|count| count == 0)
     }
+}
+
+fn message(kind: Option<u8>, body: &[u8]) -> Vec<u8> {
+    [kind.as_slice(), &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
 /// A client that asks for rows and stops reading when the first ones come, as one behind a full pipe does.

@@ -4,6 +4,7 @@
 //! rows such as `a|b; c|d`, `error 42883`, or `error` alone for any error. A statement that starts with `--!` is never
 //! sent to PostgreSQL.
 
+use futures::future::try_join_all;
 use serde_json::json;
 
 use super::twins::{Answer, answer, compress_all};
@@ -75,6 +76,65 @@ pub async fn run_script(judge: Judge<'_>, text: &str) -> Vec<String> {
     differences
 }
 
+/// A way to send consecutive writes, other than one by one in autocommit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum WriteMode {
+    Transaction,
+    /// Prepared statements that are all sent before the first answer is read.
+    Batch,
+    Routine,
+}
+
+/// Runs a script with its consecutive writes in one transaction each. They must succeed or fail as recorded, and all
+/// other statements must give their recorded answers. Returns the differences.
+pub async fn run_writes_together(ours: &Sql, mode: WriteMode, text: &str, answers: &str) -> Vec<String> {
+    let mut recorded = answers.lines();
+    let mut steps =
+        steps(text).into_iter().map(|step| ((!step.is_ours_alone).then(|| recorded.next()).flatten(), step)).peekable();
+    let mut differences = Vec::new();
+    let mut is_in_block = false;
+    while let Some((expected, step)) = steps.next() {
+        is_in_block =
+            step.sql.starts_with("BEGIN") || is_in_block && !["COMMIT;", "ROLLBACK;"].contains(&step.sql.as_str());
+        let wrong = match expected {
+            None => step.ask(ours).await,
+            Some(_) if step.is_write() && !is_in_block => {
+                let mut writes = vec![step.sql.clone()];
+                while let Some((_, next)) = steps.next_if(|(_, next)| next.is_write() && !step.fails() && !next.fails())
+                {
+                    writes.push(next.sql);
+                }
+                match send_together(ours, mode, &writes).await {
+                    Ok(()) => step.fails().then(|| "no error".to_owned()),
+                    Err(error) => (!step.accepts(Err(&sqlstate_of(&error)))).then(|| error_of(&error)),
+                }
+            }
+            Some(expected) => Some(step.record(&answer(ours, &step.sql).await)).filter(|actual| actual != expected),
+        };
+        differences.extend(wrong.map(|answer| format!("{}: {mode:?}: {}\n  {answer}", step.line, step.sql)));
+    }
+    differences
+}
+
+async fn send_together(ours: &Sql, mode: WriteMode, writes: &[String]) -> Result<(), tokio_postgres::Error> {
+    let client = &ours.client;
+    let prepared = try_join_all(writes.iter().map(|write| client.prepare(write))).await?;
+    if mode == WriteMode::Routine {
+        let lines = writes.iter().zip(&prepared).map(|(write, prepared)| match prepared.columns() {
+            [] => write.clone(),
+            _ => format!("FOR returned_row IN {} LOOP END LOOP;", write.trim_end_matches(';')),
+        });
+        let body = lines.collect::<Vec<_>>().join("\n");
+        return client.batch_execute(&format!("DO $all$ DECLARE returned_row record; BEGIN {body} END $all$")).await;
+    }
+    client.batch_execute("BEGIN").await?;
+    let sent = match mode {
+        WriteMode::Batch => try_join_all(prepared.iter().map(|write| client.execute(write, &[]))).await.map(drop),
+        _ => client.batch_execute(&writes.join("\n")).await,
+    };
+    sent.and(client.batch_execute("COMMIT").await)
+}
+
 /// PostgreSQL's answers to a script, one line for each statement.
 pub async fn record_script(postgres: &Sql, text: &str) -> String {
     let mut answers = String::new();
@@ -85,6 +145,18 @@ pub async fn record_script(postgres: &Sql, text: &str) -> String {
 }
 
 impl Step {
+    /// Whether the step is one statement that writes.
+    fn is_write(&self) -> bool {
+        let is_verb = |word: &str| ["INSERT", "UPDATE", "DELETE", "MERGE"].contains(&word);
+        let mut words = self.sql.split([' ', '(', '\n']);
+        words.next().is_some_and(|first| is_verb(first) || first == "WITH" && words.any(is_verb))
+            && self.sql.matches(';').count() == 1
+    }
+
+    fn fails(&self) -> bool {
+        self.stated.as_ref().is_some_and(|stated| stated.starts_with("error"))
+    }
+
     /// The start of the statement, by which a reader finds it, and its answer.
     fn record(&self, answer: &Answer) -> String {
         let statement = self.sql.lines().next().unwrap_or_default();

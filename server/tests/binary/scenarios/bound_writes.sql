@@ -126,3 +126,19 @@ WITH w AS (SELECT id FROM u WHERE id = 3) INSERT INTO k TABLE w RETURNING id;
 UPDATE u SET x = 'ä''1' WHERE id = 1; UPDATE k SET v = 11 WHERE id = 1; UPDATE k SET v = 12 -- ö
     WHERE id = 2; UPDATE k SET v = 13 WHERE id = 3;
 SELECT * FROM k ORDER BY 1;
+
+-- The type of a whole row.
+CREATE TABLE typed (id int PRIMARY KEY, name varchar(9), live bool);
+INSERT INTO typed VALUES (1, 'a', true) RETURNING pg_typeof(typed), pg_typeof(ARRAY[typed]), pg_typeof(typed) = 'typed'::regtype;
+
+-- The key of ON CONFLICT is bound like any expression.
+CREATE UNIQUE INDEX ON typed (lower((name)::text)) WHERE live AND id = ANY (ARRAY[1, 2]);
+INSERT INTO typed AS x VALUES (2, 'A', true) ON CONFLICT (lower(x.name)) WHERE id IN (1, 2) AND live = true DO NOTHING;
+INSERT INTO typed VALUES (1) ON CONFLICT (id) WHERE absent DO NOTHING;
+EXPLAIN INSERT INTO typed VALUES (1) ON CONFLICT (name) DO NOTHING;
+
+-- FOR UPDATE reaches into subqueries, and leaves functions alone.
+SELECT 1 FOR UPDATE;
+SELECT x, n FROM (SELECT id + 1 FROM typed ORDER BY name) x, generate_series(1, 2) n, (VALUES (1)) v FOR UPDATE;
+SELECT * FROM (SELECT DISTINCT id FROM typed) x FOR UPDATE;
+WITH unread AS (SELECT 1 / (id - 1) FROM typed FOR UPDATE) SELECT 1;

@@ -3,18 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use arrow::array::ArrayRef;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
-use meridian_proto::TableId;
-use meridian_proto::constraint::Timing;
 use meridian_proto::sqlstate::{NO_ACTIVE_SQL_TRANSACTION, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::done;
-use crate::session::Session;
+use crate::dml::after_events::Dangling;
+use crate::dml::executor::WriteExecutor;
 
 #[derive(Default)]
 pub(crate) struct Deferral {
@@ -29,33 +26,15 @@ pub(crate) struct Modes {
     by_oid: BTreeMap<u32, bool>,
 }
 
-/// Keys that rows refer to, although the referenced table lacks them.
-#[derive(Clone)]
-pub(super) struct Dangling {
-    /// The referring table, and the OID of its foreign key.
-    pub table: TableId,
-    pub constraint: u32,
-    pub timing: Timing,
-    /// Values of the keys, by column of the referenced key.
-    pub values: Vec<ArrayRef>,
-    /// Whether the referenced table had the keys before.
-    pub was_deleted: bool,
-}
-
 impl Deferral {
     pub fn is_empty(&self) -> bool {
         self.dangling.is_empty()
     }
 
-    pub(super) fn check_count(&self) -> usize {
-        self.dangling.len()
-    }
-
-    /// Notes keys for a later check. Returns false if they must fail now. `has_parts`: a later part of the statement
-    /// may still add them.
-    pub(super) fn defer(&mut self, keys: Dangling, has_parts: bool) -> bool {
-        let defers = has_parts || self.defers(&keys);
-        self.dangling.extend(defers.then_some(keys));
+    /// Notes keys for a later check. Returns false if their constraint is immediate.
+    pub(super) fn defer(&mut self, keys: &Dangling) -> bool {
+        let defers = self.defers(keys);
+        self.dangling.extend(defers.then(|| keys.clone()));
         defers
     }
 
@@ -65,7 +44,7 @@ impl Deferral {
     }
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(crate) async fn set_constraints(
         &mut self,
         names: &[Name],
@@ -73,12 +52,13 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let oids = self
+            .session
             .describing(|_, catalog| {
                 names.iter().map(|name| named(catalog, name, defers)).collect::<Result<Vec<_>, _>>()
             })
             .await?;
-        match &mut self.transaction {
-            None => self.notice(
+        match &mut self.session.transaction {
+            None => self.session.notice(
                 "WARNING",
                 NO_ACTIVE_SQL_TRANSACTION,
                 "SET CONSTRAINTS can only be used in transaction blocks",
@@ -89,34 +69,20 @@ impl Session {
             Some(open) => open.deferral_mut().modes.by_oid.extend(oids.into_iter().flatten().map(|oid| (oid, defers))),
         }
         self.check_deferred(false, cancel).await?;
-        Ok(done("SET CONSTRAINTS"))
+        Ok(Outcome::Done { tag: "SET CONSTRAINTS".to_owned() })
     }
 
-    /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now.
+    /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now. The notes
+    /// stay, since a rollback to a savepoint can make their keys dangle again.
     pub(crate) async fn check_deferred(&mut self, commits: bool, cancel: &CancellationToken) -> Result<(), SqlError> {
-        self.run_checks(0, commits, cancel).await?;
-        if let Some(open) = &mut self.transaction {
-            // A rollback to a savepoint can make the keys of a deferrable constraint dangle again.
-            open.deferral_mut().dangling.retain(|keys| keys.timing.is_deferrable);
-        }
-        Ok(())
-    }
-
-    /// Like [`Self::check_deferred`], for the notes from `first` on. All notes are kept.
-    pub(super) async fn run_checks(
-        &mut self,
-        first: usize,
-        commits: bool,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let Some(deferral) = self.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
+        let Some(deferral) = self.session.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
         let due: Vec<Dangling> =
-            deferral.dangling.iter().skip(first).filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
+            deferral.dangling.iter().filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
         if due.is_empty() {
             return Ok(());
         }
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         for keys in &due {
             let mut checker = self.checker(None, &catalog, snapshot.command, cancel);
             let checked = checker.check_dangling(keys).await;

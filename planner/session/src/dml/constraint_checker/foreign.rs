@@ -1,12 +1,12 @@
 //! Foreign keys. Inserted rows must refer to existing rows. Rows that refer to deleted rows prevent the deletion, or
 //! are deleted or changed with them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
-use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
 use meridian_client::cluster::Lock;
 use meridian_pgtypes::Format;
@@ -16,27 +16,22 @@ use meridian_planner_logical::plan::Planning;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
+use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
 use meridian_proto::{SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values};
-use super::deferral::Dangling;
+use super::tombstones::splits_twins;
 use super::unique::key_text;
 use super::{ConstraintChecker, Hashes, Now};
-use crate::ddl::constraints::{MIXED_NULLS, referring};
+use crate::dml::after_events::{AfterEvent, ChangedRows, Dangling, event_of, precedes_foreign_keys};
+use crate::dml::routine_host::RoutineHost;
 use crate::dml::rows::RowMaker;
+use crate::dml::table_keys::{MIXED_NULLS, referring};
+use crate::dml::write_state::TriggerTiming;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
-
-/// A table, its deleted rows, and their new versions if they were updated.
-type TableChange = (Arc<Table>, RecordBatch, RecordBatch);
-
-/// Changes of referenced tables whose foreign keys wait for the end of the statement.
-pub(super) struct PendingActions {
-    pub changes: Vec<TableChange>,
-    pub memory: MemoryReservation,
-}
 
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {
@@ -104,6 +99,19 @@ impl Reference {
 
     fn hashes_of_keys(&self, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
         self.hashes(&self.keys(rows))
+    }
+
+    /// The keys that rows of the referenced table no longer have, each with the number of its row.
+    fn lost_keys(&self, rows: &ChangedRows) -> Result<HashMap<u128, usize>, SqlError> {
+        let new = self.hashes_of_keys(&rows.come)?;
+        let changed =
+            self.hashes_of_keys(&rows.gone)?.into_iter().enumerate().filter(|(row, hash)| new.get(*row) != Some(hash));
+        Ok(changed.filter_map(|(row, hash)| Some((hash?, row))).collect())
+    }
+
+    /// The columns that an action sets. `come` has the new rows of the referenced table.
+    fn set_positions(&self, come: &RecordBatch) -> &[usize] {
+        if come.num_rows() == 0 && !self.set_on_delete.is_empty() { &self.set_on_delete } else { &self.positions }
     }
 
     /// The keys among `values` whose hashes are wanted.
@@ -209,15 +217,31 @@ impl ConstraintChecker {
             reference.check_match(table, come)?;
             let values = reference.values(come)?;
             reference.check_fits(table, &other, come, &values, format)?;
-            let mut known: Hashes = reference.hashes_of_pointing(gone)?.into_iter().flatten().collect();
-            if foreign.table == table.id {
+            let mut known = Hashes::default();
+            if foreign.table == table.id && !self.has_changing_parts {
                 known.extend(reference.hashes_of_keys(come)?.into_iter().flatten());
             }
-            let values = reference.select(&values, |hash| !self.referenced.contains(&hash) && known.insert(hash))?;
-            let keys = reference.dangling(table, self.missing(&other, &reference, values).await?, false);
-            if !keys.values[0].is_empty() && !self.defer(&keys) {
+            let old = reference.hashes_of_pointing(gone)?;
+            let is_new = |(row, hash): (usize, Option<u128>)| {
+                Some(
+                    old.get(row) != Some(&hash)
+                        && hash.is_some_and(|hash| !self.referenced.contains(&hash) && known.insert(hash)),
+                )
+            };
+            let is_new: BooleanArray = reference.hashes(&values)?.into_iter().enumerate().map(is_new).collect();
+            let mut values = values.iter().map(|values| filter(values, &is_new)).collect::<Result<_, _>>()?;
+            if !self.has_changing_parts {
+                values = self.missing(&other, &reference, values).await?;
+            }
+            let keys = reference.dangling(table, values, false);
+            if keys.values[0].is_empty() || self.defer(&keys) {
+                continue;
+            }
+            // An action of the same UPDATE may still change the rows.
+            if !self.queues_foreign_keys && gone.num_rows() == 0 {
                 return Err(reference.violated(table, &other, &keys, format));
             }
+            self.events.push_back(AfterEvent::References(keys));
         }
         Ok(())
     }
@@ -228,7 +252,7 @@ impl ConstraintChecker {
     }
 
     fn defer(&mut self, keys: &Dangling) -> bool {
-        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys.clone(), self.waits_for_parts))
+        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys))
     }
 
     /// Fails if one of the keys is still missing and still referred to.
@@ -255,7 +279,9 @@ impl ConstraintChecker {
         if pointing.num_rows() == 0 {
             return Ok(());
         }
-        let left = reference.dangling(&table, reference.values(&pointing)?, keys.was_deleted);
+        let found: Hashes = reference.hashes_of_pointing(&pointing)?.into_iter().flatten().collect();
+        let left =
+            reference.dangling(&table, reference.select(&missing, |hash| found.contains(&hash))?, keys.was_deleted);
         Err(reference.violated(&table, &other, &left, &self.environment.format))
     }
 
@@ -299,37 +325,95 @@ impl ConstraintChecker {
         come: RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        self.replace(table, &gone, &come, snapshot, false).await?;
-        if let Some(actions) = &mut self.actions
-            && gone.num_rows() > 0
-            && !referring(&self.catalog, table.id).is_empty()
-        {
-            actions.memory.try_grow(batch_bytes(&gone) + batch_bytes(&come))?;
-            actions.changes.push((Arc::clone(table), gone, come));
-            self.command.0 += 1;
-            self.referenced.clear();
-            return Ok(());
-        }
-        self.follow_all(vec![(Arc::clone(table), gone, come)]).await
-    }
-
-    /// Runs the actions and checks of foreign keys for written changes, and for the changes that follow from them.
-    pub(super) async fn follow_all(&mut self, changes: Vec<TableChange>) -> Result<(), SqlError> {
-        let format = Arc::clone(&self.environment.format);
-        // A list instead of recursion: a chain of references may be as long as its table.
-        let mut written = std::collections::VecDeque::from(changes);
-        while let Some((table, gone, come)) = written.pop_front() {
-            self.command.0 += 1;
-            self.referenced.clear();
-            for (other, reference, foreign) in self.references_to(&table) {
-                // With new rows this is an UPDATE, which has a new row for each old one.
-                let action = if come.num_rows() > 0 { foreign.on_update } else { foreign.on_delete };
-                let followed = self.follow(action, (&table, &other), &reference, &gone, &come).await?;
-                written.extend(followed.map(|(gone, come)| (other, gone, come)));
+        self.write_rows(table, &gone, &come, snapshot, false).await?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await?;
+        if !self.queues_foreign_keys {
+            // A queue instead of recursion: a chain of references may be as long as its table.
+            let mut of_triggers = VecDeque::new();
+            while let Some(event) = self.events.pop_front() {
+                of_triggers.extend(self.run_foreign_keys(event).await?);
             }
-            self.check_references(&table, &gone, &come, &format).await?;
+            self.events = of_triggers;
         }
         Ok(())
+    }
+
+    /// Queues the foreign keys and the AFTER triggers of rows that were replaced or deleted.
+    async fn queue_events(&mut self, rows: ChangedRows) -> Result<(), SqlError> {
+        self.command.0 += 1;
+        self.referenced.clear();
+        if rows.gone.num_rows() == 0 {
+            return Ok(());
+        }
+        let memory = self.has_changing_parts.then(|| {
+            Arc::new(MemoryConsumer::new("actions of foreign keys").register(&self.gateway.runtime.memory_pool))
+        });
+        let is_related = has_references(&rows.table, &self.catalog);
+        let is_referenced = is_related && !self.references_to(&rows.table).is_empty();
+        if let Some(memory) = memory.as_ref().filter(|_| is_referenced) {
+            memory.try_grow(batch_bytes(&rows.gone) + batch_bytes(&rows.come))?;
+        }
+        let mut triggers = self.after_row(&rows);
+        let early_count = if is_related { triggers.partition_point(precedes_foreign_keys) } else { 0 };
+        if is_referenced && self.observe_actions(&triggers, &rows)? {
+            let late = triggers.split_off(early_count).into();
+            let early = std::mem::take(&mut triggers).into();
+            for row in (0..rows.gone.num_rows()).map(|index| rows.row(index)) {
+                self.queue_triggers(&row, &early);
+                self.events.push_back(AfterEvent::Actions(row.clone(), memory.clone()));
+                self.queue_triggers(&row, &late);
+            }
+        } else {
+            self.queue_triggers(&rows, &triggers.drain(..early_count).collect());
+            self.events.extend(is_referenced.then(|| AfterEvent::Actions(rows.clone(), memory)));
+        }
+        let format = Arc::clone(&self.environment.format);
+        self.check_references(&rows.table, &rows.gone, &rows.come, &format).await?;
+        self.queue_triggers(&rows, &triggers.into());
+        Ok(())
+    }
+
+    fn after_row(&self, rows: &ChangedRows) -> Vec<Trigger> {
+        let event = event_of(&rows.gone, &rows.come);
+        self.triggers().map(|active| active.select(&rows.table, event, TriggerTiming::AfterRow)).unwrap_or_default()
+    }
+
+    fn queue_triggers(&mut self, rows: &ChangedRows, triggers: &Arc<[Trigger]>) {
+        self.events.extend((!triggers.is_empty()).then(|| AfterEvent::RowTriggers(rows.clone(), Arc::clone(triggers))));
+    }
+
+    /// Whether AFTER triggers could tell if the actions of later rows have run. The actions then run row by row.
+    fn observe_actions(&self, triggers: &[Trigger], rows: &ChangedRows) -> Result<bool, SqlError> {
+        let Some(host) = self.host.as_ref().filter(|_| !triggers.is_empty()) else { return Ok(false) };
+        let mut observe = false;
+        for (other, reference, foreign) in self.references_to(&rows.table) {
+            let lost = reference.lost_keys(rows)?;
+            // A key that passes to another row would take its referring rows along twice.
+            if reference.hashes_of_keys(&rows.come)?.iter().flatten().any(|hash| lost.contains_key(hash)) {
+                return Ok(false);
+            }
+            let mut before = self.catalog.triggers().filter(|(_, trigger)| trigger.is_before && trigger.is_for_rows);
+            observe |= !lost.is_empty()
+                && changes_rows(action_for(&foreign, rows))
+                && (before.any(|(_, trigger)| {
+                    trigger.table == other.id && host.may_reach(trigger, &rows.table, &self.catalog)
+                }) || triggers.iter().any(|trigger| host.may_reach(trigger, &other, &self.catalog)));
+        }
+        Ok(observe)
+    }
+
+    /// Runs the actions or the check of an event. Returns an event of triggers as it is.
+    pub(in crate::dml) async fn run_foreign_keys(&mut self, event: AfterEvent) -> Result<Option<AfterEvent>, SqlError> {
+        match event {
+            AfterEvent::Actions(rows, _memory) => {
+                for (other, reference, foreign) in self.references_to(&rows.table) {
+                    Box::pin(self.follow(action_for(&foreign, &rows), &rows, &other, &reference)).await?;
+                }
+            }
+            AfterEvent::References(keys) => self.check_dangling(&keys).await?,
+            of_triggers => return Ok(Some(of_triggers)),
+        }
+        Ok(None)
     }
 
     /// Like [`Self::apply`], without foreign keys. `is_all`: the transaction writes nothing else.
@@ -341,8 +425,24 @@ impl ConstraintChecker {
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
+        self.write_rows(table, gone, come, snapshot, is_all).await?;
+        if self.host.is_some() && gone.num_rows() > 0 {
+            let rows = ChangedRows { table: Arc::clone(table), gone: gone.clone(), come: come.clone() };
+            self.queue_triggers(&rows, &self.after_row(&rows).into());
+        }
+        Ok(())
+    }
+
+    async fn write_rows(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        is_all: bool,
+    ) -> Result<(), SqlError> {
         self.lock_rows(table, gone, snapshot).await?;
-        self.code.note(table, gone, come)?;
+        self.check_not_pending(table, gone)?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
         if let Some(watch) = self.watch(table)? {
             self.check_keys_of_change(&watch, table, gone, come).await?;
@@ -363,58 +463,84 @@ impl ConstraintChecker {
         found.into_iter().filter_map(resolved).collect()
     }
 
-    /// Handles the rows of `other` that refer to deleted or changed keys. Returns them with their replacements.
+    /// Handles the rows of `other` that refer to deleted or changed keys.
     async fn follow(
+        &mut self,
+        action: ReferenceAction,
+        rows: &ChangedRows,
+        other: &Arc<Table>,
+        reference: &Reference,
+    ) -> Result<(), SqlError> {
+        let mut lost = reference.lost_keys(rows)?;
+        // NO ACTION is content if another row takes over the key.
+        if action == ReferenceAction::NoAction {
+            let kept: Hashes = reference.hashes_of_keys(&rows.come)?.into_iter().flatten().collect();
+            lost.retain(|hash, _| !kept.contains(hash));
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let keys = reference.select(&reference.keys(&rows.gone), |hash| lost.contains_key(&hash))?;
+        self.lock_related(other, changes_rows(action)).await?;
+        if !changes_rows(action) {
+            return self.check_unreferenced(action, (&rows.table, other), reference, keys).await;
+        }
+        let deletes = action == ReferenceAction::Cascade && rows.come.num_rows() == 0;
+        let event = if deletes { TriggerEvent::Delete } else { TriggerEvent::Update };
+        let after = self.begin_action(other, event, reference.set_positions(&rows.come)).await?;
+        let now = self.now().await?;
+        let pointing = self.pointing(&now, other, reference, &keys, false).await?;
+        if pointing.num_rows() > 0 {
+            let changed = if deletes {
+                pointing.slice(0, 0)
+            } else {
+                self.repointed(action, other, reference, &pointing, &rows.come, &lost)?
+            };
+            self.write_action(other, pointing, changed, now.snapshot).await?;
+            // The default may be one of the lost keys.
+            if action == ReferenceAction::SetDefault {
+                self.check_dangling(&reference.dangling(other, keys, true)).await?;
+            }
+        }
+        self.end_action(after);
+        Ok(())
+    }
+
+    /// NO ACTION and RESTRICT. Only the former can be deferred, or mended by another part of the statement.
+    async fn check_unreferenced(
         &mut self,
         action: ReferenceAction,
         (table, other): (&Table, &Arc<Table>),
         reference: &Reference,
-        gone: &RecordBatch,
-        come: &RecordBatch,
-    ) -> Result<Option<(RecordBatch, RecordBatch)>, SqlError> {
-        let (old, new) = (reference.hashes_of_keys(gone)?, reference.hashes_of_keys(come)?);
-        // NO ACTION is content if another row takes over the key.
-        let kept: Hashes = new.iter().flatten().copied().filter(|_| action == ReferenceAction::NoAction).collect();
-        let lost = old
-            .iter()
-            .enumerate()
-            .filter(|(row, hash)| new.get(*row) != Some(hash))
-            .filter_map(|(row, hash)| Some(((*hash)?, row)));
-        let lost: HashMap<u128, usize> = lost.filter(|(hash, _)| !kept.contains(hash)).collect();
-        if lost.is_empty() {
-            return Ok(None);
-        }
-        let keys = reference.select(&reference.keys(gone), |hash| lost.contains_key(&hash))?;
-        let refuses = matches!(action, ReferenceAction::NoAction | ReferenceAction::Restrict);
-        self.lock_related(other, !refuses).await?;
+        keys: Vec<ArrayRef>,
+    ) -> Result<(), SqlError> {
         let now = self.now().await?;
-        let pointing = self.pointing(&now, other, reference, &keys, refuses).await?;
+        let pointing = self.pointing(&now, other, reference, &keys, true).await?;
         if pointing.num_rows() == 0 {
-            return Ok(None);
+            return Ok(());
         }
-        let changed = match action {
-            ReferenceAction::NoAction | ReferenceAction::Restrict => pointing.clone(),
-            ReferenceAction::Cascade if come.num_rows() == 0 => pointing.slice(0, 0),
-            _ => self.repointed(action, other, reference, &pointing, come, &lost)?,
-        };
-        let left = reference.select(&reference.values(&changed)?, |hash| lost.contains_key(&hash))?;
-        if action != ReferenceAction::Cascade && !left[0].is_empty() {
-            if action == ReferenceAction::NoAction && self.defer(&reference.dangling(other, keys, true)) {
-                return Ok(None);
-            }
-            return Err(reference.violated(
-                other,
-                table,
-                &reference.dangling(other, left, true),
-                &self.environment.format,
-            ));
+        if action == ReferenceAction::Restrict {
+            let left = reference.dangling(other, reference.values(&pointing)?, true);
+            return Err(reference.violated(other, table, &left, &self.environment.format));
         }
-        let (snapshot, pointing, changed) =
-            self.fire_for_action(other, &reference.positions, (pointing, changed), &now.snapshot).await?;
-        self.replace(other, &pointing, &changed, &snapshot, false).await?;
-        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
-        self.command.0 += 1;
-        Ok(Some((pointing, changed)))
+        let keys = reference.dangling(other, keys, true);
+        if self.defer(&keys) { Ok(()) } else { self.check_dangling(&keys).await }
+    }
+
+    async fn write_action(
+        &mut self,
+        table: &Arc<Table>,
+        found: RecordBatch,
+        changed: RecordBatch,
+        mut snapshot: StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let (kept, gone, come) = self.fire_before(table, found.clone(), changed, &snapshot).await?;
+        if splits_twins(table, &found, &kept)? {
+            snapshot = Box::pin(self.spare_twins_of(table, &gone, &snapshot)).await?;
+        }
+        self.write_rows(table, &gone, &come, &snapshot, false).await?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, &gone, come.num_rows() > 0))?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await
     }
 
     /// Rows that refer to these keys. `wants_any`: the search ends with the first rows that it finds.
@@ -455,13 +581,14 @@ impl ConstraintChecker {
         lost: &HashMap<u128, usize>,
     ) -> Result<RecordBatch, SqlError> {
         let rows = pointing.num_rows();
-        let is_listed = come.num_rows() == 0 && !reference.set_on_delete.is_empty();
-        let set = if is_listed { &reference.set_on_delete } else { &reference.positions };
+        let set = reference.set_positions(come);
         let given: Vec<usize> = (0..table.schema.columns.len())
             .filter(|position| action != ReferenceAction::SetDefault || !set.contains(position))
             .collect();
         let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
         let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning)?;
+        let before = self.triggers().map(|active| active.select(table, TriggerEvent::Update, TriggerTiming::BeforeRow));
+        let maker = maker.before_triggers(before.is_some_and(|triggers| !triggers.is_empty()));
         let mut columns = pointing.columns().to_vec();
         let hashes = reference.hashes_of_pointing(pointing)?;
         for (part, (position, referred)) in reference.positions.iter().zip(&reference.referred).enumerate() {
@@ -479,4 +606,12 @@ impl ConstraintChecker {
         let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
         maker.complete(&given, rows)
     }
+}
+
+fn action_for(foreign: &ForeignKey, rows: &ChangedRows) -> ReferenceAction {
+    if rows.come.num_rows() > 0 { foreign.on_update } else { foreign.on_delete }
+}
+
+fn changes_rows(action: ReferenceAction) -> bool {
+    !matches!(action, ReferenceAction::NoAction | ReferenceAction::Restrict)
 }

@@ -16,7 +16,7 @@ use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 use super::unique::{RowKeys, UniqueKey};
 use super::upsert::twice;
 use super::{ConstraintChecker, Now, Upsert};
-use crate::ddl::constraints::keys_of;
+use crate::dml::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like

@@ -47,7 +47,7 @@ impl Replaced {
     }
 
     /// Adds the rows that a nested statement has replaced.
-    pub(super) fn absorb(&mut self, nested: Self) {
+    pub fn absorb(&mut self, nested: Self) {
         self.spared.extend(nested.spared);
         self.batches.extend(nested.batches);
     }

@@ -27,7 +27,7 @@ impl ConstraintChecker {
         let lock =
             if gone.num_rows() == 1 && self.replaced.is_none() { self.locks_of(table, gone, come)? } else { None };
         let Some(lock) = lock else { return self.replace(table, gone, come, snapshot, is_all).await };
-        self.code.note(table, gone, come)?;
+        self.check_not_pending(table, gone)?;
         let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         let change = SingleChange { table, chunk, lock, come, stamp };

@@ -9,17 +9,15 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
-use meridian_planner_logical::plan::{Assignment, Planning};
-use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::row_expressions::compile_key_part;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::key_hashes;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
-use crate::ddl::constraints::check_one_spelling;
-use crate::dml::copy_condition::loose_columns;
-use crate::dml::rows::check_immutable;
+use crate::dml::table_keys::check_one_spelling;
 
 /// The hash of each row's key; `None` for a row that the key does not cover.
 pub(super) type RowKeys = Vec<Option<u128>>;
@@ -107,15 +105,9 @@ impl Part {
     }
 
     fn of_expression(table: &Table, text: &str, clause: Clause, planning: &Planning) -> Result<Self, SqlError> {
-        let (columns, _) = loose_columns(table)?;
-        let value = planning.value(&parse_expression(text)?, &columns, Assignment::to(clause, &[]))?;
-        check_immutable(&value.expr, "functions in index expression must be marked IMMUTABLE")?;
-        check_one_spelling(&value.column.sql_type)?;
-        Ok(Self {
-            text: text.to_owned(),
-            sql_type: value.column.sql_type,
-            value: planning.compile(value.expr, &columns)?,
-        })
+        let (value, sql_type) = compile_key_part(table, text, clause, planning)?;
+        check_one_spelling(&sql_type)?;
+        Ok(Self { text: text.to_owned(), sql_type, value })
     }
 }
 

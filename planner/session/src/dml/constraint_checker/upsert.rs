@@ -10,29 +10,20 @@ use datafusion::physical_expr::PhysicalExpr;
 use futures::TryStreamExt;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_catalog::system::Spelling;
-use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::spool::{StoredRows, in_memory, numbered_fields};
 use meridian_planner_physical::rules::distribute;
-use meridian_planner_syntax::printing::sql_text;
-use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
-use meridian_planner_syntax::statements::insert::ConflictTarget;
-use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, Key};
-use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
-use sqlparser::ast;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::ConstraintChecker;
-use crate::ddl::constraints::keys_of;
+use crate::dml::executor::WriteExecutor;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
-use crate::routines::qualify_calls;
-use crate::session::Session;
 use crate::stream::{cancellable, start};
 
 /// A compiled ON CONFLICT clause.
@@ -78,11 +69,11 @@ impl Upsert {
     pub(crate) fn new(
         conflict: &BoundConflict,
         table: &Arc<Table>,
-        session: &Session,
+        executor: &WriteExecutor<'_>,
         context: &WriteContext<'_>,
     ) -> Result<Self, SqlError> {
-        let planning = session.planning_in(context);
-        let arbiters = arbiters(table, &conflict.target, &planning, context.catalog)?;
+        let planning = executor.planning_in(context);
+        let arbiters = planning.arbiters(table, &conflict.key)?;
         let Some(ConflictUpdate { assigned, rows }) = &conflict.update else {
             return Ok(Self { arbiters, update: None });
         };
@@ -103,6 +94,7 @@ impl Upsert {
             }))
         };
         let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &planning)?;
+        let maker = executor.for_triggers(maker, TriggerEvent::Update);
         Ok(Self { arbiters, update: Some(Update { given: assigned.clone(), values, has_condition, maker }) })
     }
 
@@ -159,7 +151,6 @@ impl Compiled {
 impl Queried {
     async fn evaluate(
         &self,
-
         checker: &ConstraintChecker,
         old: &RecordBatch,
         offered: &RecordBatch,
@@ -190,86 +181,6 @@ fn numbered_pairs(old: &RecordBatch, offered: &RecordBatch) -> Result<RecordBatc
     let fields = [&old.schema_ref().fields()[..], &offered.schema_ref().fields()[..], &number].concat();
     let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..old.num_rows() as i64));
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), [old.columns(), offered.columns(), &[numbers]].concat())?)
-}
-
-fn arbiters(
-    table: &Table,
-    target: &ConflictTarget,
-    planning: &Planning,
-    catalog: &StatementCatalog,
-) -> Result<Vec<String>, SqlError> {
-    match target {
-        ConflictTarget::Any => Ok(keys_of(table).map(|(constraint, _)| constraint.name.clone()).collect()),
-        ConflictTarget::Constraint(name) => {
-            let found = keys_of(table).find(|(constraint, key)| constraint.name == *name && !key.is_index);
-            let missing = || {
-                let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-                SqlError::new(UNDEFINED_OBJECT, message)
-            };
-            Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
-        }
-        ConflictTarget::Parts(parts, condition) => {
-            inferred(table, parts, condition.as_deref(), &normalized).or_else(|missing| {
-                // A key is stored with its times, types and functions as its own session has read them.
-                let to = Assignment::to(Clause::Argument, &[]);
-                let fixed = |text: &String| {
-                    let mut text = catalog.with_type_paths(&sql_text(&parse_expression(text)?));
-                    qualify_calls(catalog, &mut text);
-                    planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
-                };
-                let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
-                // A dump spells a key with all its casts.
-                let (condition, spelling) =
-                    (condition.as_ref().map(fixed).transpose()?, Spelling::of_table(catalog, table, false));
-                inferred(table, &parts, condition.as_deref(), &|text| normalized(&spelling.value(text)))
-            })
-        }
-    }
-}
-
-type Normalizer<'a> = &'a dyn Fn(&str) -> Result<ast::Expr, SqlError>;
-
-/// The keys that have exactly these parts, and whose conditions are contained in this one.
-fn inferred(
-    table: &Table,
-    parts: &[String],
-    condition: Option<&str>,
-    normalized: Normalizer<'_>,
-) -> Result<Vec<String>, SqlError> {
-    let terms = |text: Option<&str>| text.map_or(Ok(Vec::new()), |text| normalized(text).map(conjuncts));
-    let contains = |all: &[ast::Expr], some: &[ast::Expr]| some.iter().all(|one| all.contains(one));
-    let (wanted, known) =
-        (parts.iter().map(|part| normalized(part)).collect::<Result<Vec<_>, _>>()?, terms(condition)?);
-    for part in &wanted {
-        if let ast::Expr::Identifier(name) = part
-            && table.schema.position(&name.value).is_none()
-        {
-            return Err(SqlError::new(UNDEFINED_COLUMN, format!("column \"{}\" does not exist", name.value)));
-        }
-    }
-    let mut found = Vec::new();
-    for (constraint, key) in keys_of(table) {
-        let own = parts_of(table, constraint, key, normalized)?;
-        if contains(&own, &wanted) && contains(&wanted, &own) && contains(&known, &terms(key.condition.as_deref())?) {
-            found.push(constraint.name.clone());
-        }
-    }
-    if found.is_empty() {
-        let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message));
-    }
-    Ok(found)
-}
-
-fn parts_of(
-    table: &Table,
-    constraint: &Constraint,
-    key: &Key,
-    normalized: Normalizer<'_>,
-) -> Result<Vec<ast::Expr>, SqlError> {
-    let columns = constraint.columns.iter().filter_map(|id| table.schema.column(*id));
-    let columns = columns.map(|column| Ok(ast::Expr::Identifier(ast::Ident::new(&column.name))));
-    columns.chain(key.parts.iter().map(|part| normalized(part))).collect()
 }
 
 pub(super) fn twice() -> SqlError {

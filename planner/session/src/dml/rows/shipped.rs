@@ -12,6 +12,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::cast_text;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
@@ -19,7 +20,6 @@ use meridian_proto::sqlstate::CHECK_VIOLATION;
 use meridian_proto::{Refusal, SqlType, wire};
 
 use super::{RowMaker, Source, fit};
-use crate::dml::copy_condition::loose_columns;
 use crate::dml::update_delete::broadcast::{column, project};
 
 type Plan = Arc<dyn ExecutionPlan>;

@@ -30,12 +30,13 @@ use tracing::debug;
 
 use super::broadcast::{Cut, with_sides};
 use super::{SearchPlan, may_change, touches_keys};
-use crate::ddl::constraints::{keys_of, referring};
 use crate::dml::constraint_checker::ConstraintChecker;
+use crate::dml::executor::WriteExecutor;
 use crate::dml::returning::returned_columns;
+use crate::dml::routine_host::RoutineHost;
+use crate::dml::table_keys::{keys_of, referring};
 use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
 
@@ -58,7 +59,7 @@ pub(super) struct Pushed {
     returned: SchemaRef,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     pub(super) async fn plan_change(
         &self,
         change: &BoundChange,
@@ -90,9 +91,12 @@ impl Session {
         });
         let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
         let reasons = [
-            (!self.settings().is_on("meridian.enable_change_pushdown"), "meridian.enable_change_pushdown is off"),
             (
-                self.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
+                !self.session.settings().is_on("meridian.enable_change_pushdown"),
+                "meridian.enable_change_pushdown is off",
+            ),
+            (
+                self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
                 "the statement has several parts",
             ),
             (catalog.view.table(table.id).is_none_or(|of| of.kind != table.kind), "the partitioning is not committed"),
@@ -101,9 +105,10 @@ impl Session {
                 "a data node runs another release",
             ),
             (fires, "the table has row triggers"),
+            (!change.checks.is_empty(), "a view has a check option"),
             (is_update && moves, "a partitioning column is set"),
             (!is_update && keys_of(table).any(|(_, key)| !key.is_plain()), "a key has an expression or a condition"),
-            (is_update && touches_keys(change, table), "a column of a key or foreign key is set"),
+            (is_update && touches_keys(change, &self.planning_in(context)), "a column of a key or foreign key is set"),
             (may_be_referenced && !referring(catalog, table.id).is_empty(), "a foreign key refers to the table"),
         ];
         reasons.into_iter().find_map(|(applies, detour)| applies.then_some(detour))
@@ -114,10 +119,14 @@ impl Session {
         if found.query.is::<KeyedExec>() {
             return Ok(Err("the row is read by its key"));
         }
-        if self.code.watches(table.id) || self.code.is_by_node() && self.code.is_firing() {
+        let code = self.session.code_context();
+        if code.expects_writes
+            || code.pending.iter().any(|(id, _)| *id == table.id)
+            || code.is_by_node && self.is_firing()
+        {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
-        let (query, leaves) = (Arc::clone(&found.query), self.settings().is_on("meridian.enable_leaves"));
+        let (query, leaves) = (Arc::clone(&found.query), self.session.settings().is_on("meridian.enable_leaves"));
         let query = if found.is_ready { query } else { distribute(query, leaves)? };
         let mut cut = Cut::default();
         let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
@@ -127,7 +136,9 @@ impl Session {
         let returning = change.returning.as_ref();
         let mut change = wire::RowChange { spares_twins: found.spares_twins, ..wire::RowChange::default() };
         match &found.maker {
-            Some(maker) => fragment = maker.ship(&fragment, &found.computed, &self.gateway.base, &mut change)?,
+            Some(maker) => {
+                fragment = maker.ship(&fragment, &found.computed, &self.session.gateway.base, &mut change)?
+            }
             None => change.keys = keys_of(table).map(|(constraint, key)| locked_key(table, constraint, key)).collect(),
         }
         if let Err(error) = check_allowed(&fragment) {
@@ -157,7 +168,7 @@ impl Session {
         }
         let (mut sides, mut row_count, mut bytes) = (Vec::new(), 0, 0);
         for side in &pushed.sides {
-            let (mut rows, mut batches) = (start(Arc::clone(side), &self.gateway, cancel)?, Vec::new());
+            let (mut rows, mut batches) = (start(Arc::clone(side), &self.session.gateway, cancel)?, Vec::new());
             while let Some(batch) = rows.try_next().await? {
                 row_count += batch.num_rows();
                 bytes += batch_bytes(&batch);
@@ -189,9 +200,9 @@ impl Session {
         // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
         let (mut own, mut row_count, mut outcome) = (None, 0, None);
         let transaction = self.writes(&mut own).id();
-        let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.read_stamp(&snapshot) };
-        let source = ClusterSource { cluster: self.gateway.cluster.clone(), stamp };
-        let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
+        let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.session.read_stamp(&snapshot) };
+        let source = ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp };
+        let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
         let mut rounds = Rounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
         loop {
             let round = cancellable(cancel, rounds.next()).await?;
@@ -204,7 +215,7 @@ impl Session {
                 let rows = concat_batches(&pushed.returned, &std::mem::take(&mut rounds.returned))?;
                 outcome = self.returned_by_nodes(change, context, rows).await?;
             }
-            let is_all = round.is_last && self.transaction.is_none();
+            let is_all = round.is_last && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let written = write_portions(&mut checker, table, &round.portions, &snapshot, is_all).await;
             own = self.give_back(checker);

@@ -13,9 +13,8 @@ use meridian_proto::sqlstate::{SUCCESSFUL_COMPLETION, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::constraints::referring;
 use crate::ddl::done;
-use crate::routines::Write;
+use crate::dml::table_keys::referring;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
@@ -34,7 +33,8 @@ impl Session {
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;
             self.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
-            self.begin_write(&catalog, table, Write::Truncate).await?;
+            catalog.check_not_materialized(table)?;
+            self.dml().begin_truncate(&catalog, table).await?;
             self.lock_table(table.id, None, cancel).await?;
             if self.keeps_snapshot() {
                 self.check_no_newer_rows(&path(table), cancel).await?;
@@ -59,7 +59,7 @@ impl Session {
                     .await?;
             }
         }
-        Ok(done("TRUNCATE TABLE"))
+        self.dml().end_writes(Ok(done("TRUNCATE TABLE")), &catalog, cancel).await
     }
 
     pub(crate) async fn empty_tables(

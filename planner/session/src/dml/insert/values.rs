@@ -23,9 +23,9 @@ use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 
-use super::rows::RowMaker;
-use super::write_context::WriteContext;
-use crate::session::Session;
+use crate::dml::executor::WriteExecutor;
+use crate::dml::rows::RowMaker;
+use crate::dml::write_context::WriteContext;
 use crate::stream::cancellable;
 
 /// Most expressions that are folded one by one. One plan is cheaper for more.
@@ -34,7 +34,7 @@ const CELLS_FOLDED_MAX: usize = 64;
 /// Values of the cells that needed a plan, by row and column.
 pub(super) type ComputedCells = HashMap<(usize, usize), ScalarValue>;
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Whole rows for a range of the rows of VALUES.
     pub(super) fn rows_of_values(
         &self,
@@ -44,8 +44,13 @@ impl Session {
         computed: &ComputedCells,
         context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
-        let cells =
-            Cells { values, rows: rows.clone(), computed, parameters: context.parameters, format: self.format() };
+        let cells = Cells {
+            values,
+            rows: rows.clone(),
+            computed,
+            parameters: context.parameters,
+            format: self.session.format(),
+        };
         let columns = maker.given.iter().enumerate().map(|(index, position)| {
             let column = (&maker.table.schema.columns[*position], &maker.types[*position]);
             cells.column(index, column, || self.planning_in(context))
@@ -81,7 +86,7 @@ impl Session {
 
     async fn evaluate_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Result<Vec<ScalarValue>, SqlError> {
         let plan = self.plan_output(row, context).await?.plan;
-        let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
+        let tasks = self.session.gateway.tasks_for(texts_of(plan.as_ref()));
         let batches = cancellable(context.cancel, collect(plan, tasks)).await?;
         let row = batches.into_iter().find(|batch| batch.num_rows() == 1);
         let row = row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))?;
@@ -123,9 +128,9 @@ impl Cells<'_> {
         // Values that are not read from a text, with their rows: finished ones, then the parameters of each other type.
         let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = vec![Default::default()];
         for (place, row) in self.rows.clone().enumerate() {
-            let (part, scalar) = match (self.computed.get(&(row, index)), self.values.cell(row, index)) {
-                (Some(value), _) => (0, value.clone()),
-                (None, Cell::Parameter(number)) => {
+            let (part, scalar) = match self.computed.get(&(row, index)).ok_or_else(|| self.values.cell(row, index)) {
+                Ok(value) => (0, value.clone()),
+                Err(Cell::Parameter(number)) => {
                     let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
                     let value = self.parameters.get(number - 1).ok_or_else(missing)?;
                     let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
@@ -134,7 +139,7 @@ impl Cells<'_> {
                         None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len()), value.clone()),
                     }
                 }
-                (None, cell) => {
+                Err(cell) => {
                     self.push(cell, column, &mut builder)?;
                     continue;
                 }

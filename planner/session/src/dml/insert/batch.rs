@@ -19,12 +19,14 @@ use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
-use super::insert_run::InsertRun;
-use super::rows::RowMaker;
-use super::table_writer::TableWriter;
+use super::run::InsertRun;
 use super::values::ComputedCells;
-use super::write_context::WriteContext;
-use crate::session::{Prepared, Session};
+use crate::dml::executor::WriteExecutor;
+use crate::dml::rows::RowMaker;
+use crate::dml::table_writer::TableWriter;
+use crate::dml::write_context::LockedWrite;
+use crate::dml::write_context::WriteContext;
+use crate::session::Prepared;
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
 const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
@@ -32,14 +34,14 @@ const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANC
 /// The values of a batch's executions.
 pub enum BatchValues {
     Parameters(Vec<ScalarValue>),
-    /// From [`Session::columns_of_batch`].
+    /// From [`WriteExecutor::columns_of_batch`].
     Columns(Vec<ArrayRef>),
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
     pub fn takes_batches(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
+        self.session.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
     }
 
     /// Executes a statement once for each set of values. Returns the number of rows that each execution has written;
@@ -51,11 +53,13 @@ impl Session {
         cancel: CancellationToken,
     ) -> BoxFuture<'a, Result<Option<Vec<usize>>, SqlError>> {
         Box::pin(async move {
-            let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
+            let Some((insert, values)) = batchable(prepared).filter(|_| !self.session.hides_chunks()) else {
+                return Ok(None);
+            };
             if let Some(mut run) = self.run_for_batch(insert).await? {
                 run.writer.cancel = cancel;
                 let counts = caught(self.add_batch(&mut run, values, given, prepared.parameters.len())).await;
-                self.open_mut()?.inserts_mut().run = Some(run);
+                self.session.open_mut()?.inserts_mut().run = Some(run);
                 return match counts {
                     Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => Ok(None),
                     counts => counts.map(Some),
@@ -63,12 +67,14 @@ impl Session {
             }
             let BatchValues::Parameters(parameters) = given else { return Ok(None) };
             self.end_run(false).await?;
-            if !self.keeps_snapshot() {
-                self.named = NamedTables::default();
+            if !self.session.keeps_snapshot() {
+                self.session.named = NamedTables::default();
             }
-            let mark = self.open_mut()?.mark();
+            let mark = self.session.open_mut()?.mark();
             match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
-                Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => self.go_back(mark).await.map(|()| None),
+                Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => {
+                    self.session.go_back(mark).await.map(|()| None)
+                }
                 result => result,
             }
         })
@@ -83,10 +89,10 @@ impl Session {
         width: usize,
         cancel: &CancellationToken,
     ) -> Result<Option<Vec<usize>>, SqlError> {
-        let syntax = WriteSyntax::Insert(statement);
-        let (snapshot, catalog) = self.lock_targets(syntax, cancel).await?;
+        let locked = self.bind_and_lock(WriteSyntax::Insert(statement), &parameters[..width], cancel).await?;
+        let LockedWrite { bound, snapshot, catalog, .. } = locked;
         let context = WriteContext::new(&catalog, &parameters[..width], cancel);
-        let BoundOperation::Insert(insert) = self.bind_write(syntax, &context)?.main else { return Ok(None) };
+        let BoundOperation::Insert(insert) = bound.main else { return Ok(None) };
         let mut writer = self.writer_for(&insert, &context, snapshot)?;
         // Within one statement a row may refer to a later row.
         if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.has_triggers(writer.table.id) {

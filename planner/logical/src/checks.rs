@@ -10,7 +10,6 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::Domains;
-use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::constraints::renamed;
 use meridian_planner_syntax::trees::parse_expression;
@@ -21,18 +20,19 @@ use meridian_proto::object::Domain;
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 
-use super::copy_condition::loose_columns;
+use crate::plan::{Assignment, Planning};
+use crate::row_expressions::loose_columns;
 
-pub(crate) struct Check {
+pub struct RowCheck {
     pub name: String,
     pub condition: Arc<dyn PhysicalExpr>,
     /// The error of a domain's constraint; `None` for one of the table.
     pub violation: Option<SqlError>,
 }
 
-impl Check {
+impl RowCheck {
     /// The CHECK constraints of a table, compiled.
-    pub(crate) fn all(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
+    pub fn all(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
         let mut checks = Vec::new();
         for constraint in &table.constraints {
             let ConstraintKind::Check(text) = &constraint.kind else { continue };
@@ -70,7 +70,7 @@ impl Check {
     }
 
     /// The first row for which the condition is false. NULL counts as true.
-    pub(crate) fn violated_by(&self, rows: &RecordBatch) -> Result<Option<usize>, SqlError> {
+    pub fn violated_by(&self, rows: &RecordBatch) -> Result<Option<usize>, SqlError> {
         let holds = self.condition.evaluate(rows)?.into_array(rows.num_rows())?;
         let holds = holds.as_boolean();
         Ok((0..holds.len()).find(|row| holds.is_valid(*row) && !holds.value(*row)))

@@ -10,7 +10,7 @@ use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
 use meridian_proto::SqlType;
 
-use super::rows::RowMaker;
+use crate::dml::rows::RowMaker;
 
 /// Initial capacity of a column.
 const ROWS_EXPECTED: usize = 128;

@@ -24,10 +24,11 @@ use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::{BadParameter, Bound, BoundRows};
-use super::rows::RowMaker;
-use super::table_writer::TableWriter;
-use super::write_context::WriteContext;
-use crate::session::{Prepared, Session};
+use crate::dml::executor::WriteExecutor;
+use crate::dml::rows::RowMaker;
+use crate::dml::table_writer::TableWriter;
+use crate::dml::write_context::WriteContext;
+use crate::session::Prepared;
 use crate::statement_snapshot::meta_deadline;
 use crate::transaction::open::{Extent, OpenTransaction};
 
@@ -65,11 +66,11 @@ pub(crate) struct Inserts {
     pub was_guarded: bool,
 }
 
-impl Session {
+impl WriteExecutor<'_> {
     /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
     pub(crate) fn may_begin_run(&mut self, insert: &Insert, parameters: &[ScalarValue]) -> bool {
         let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
-        let Some(open) = self.transaction.as_mut().filter(is_free) else {
+        let Some(open) = self.session.transaction.as_mut().filter(is_free) else {
             return false;
         };
         let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
@@ -91,7 +92,7 @@ impl Session {
         self.give_back(checker);
         announced?;
         // The lock may have waited for a schema change. Only this statement could still be repeated.
-        let (.., view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
+        let (.., view) = self.session.gateway.transactions.snapshot(meta_deadline()).await?;
         if view.stored_table(writer.table.id).is_none_or(|now| now.schema.version != writer.table.schema.version) {
             return Err(Refusal::Conflict(format!("table \"{}\" was changed", writer.table.name)).into());
         }
@@ -103,7 +104,7 @@ impl Session {
             && keys.is_some()
             && writer.returned.is_none()
             && writer.table.generated.is_empty();
-        let (bound, keys, format) = (is_free.then(BoundRows::default), keys.unwrap_or_default(), self.format());
+        let (bound, keys, format) = (is_free.then(BoundRows::default), keys.unwrap_or_default(), self.session.format());
         let is_binding_generic = statement.simple_values().is_some_and(|values| maker.reads_directly(values))
             && insert.returning.as_ref().is_none_or(|returning| returning.positions.is_some());
         let run = InsertRun {
@@ -119,7 +120,7 @@ impl Session {
             is_admitted: false,
             held_bytes,
         };
-        self.open_mut()?.inserts_mut().run = Some(Box::new(run));
+        self.session.open_mut()?.inserts_mut().run = Some(Box::new(run));
         Ok(outcome)
     }
 
@@ -130,7 +131,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Option<Outcome>, SqlError> {
-        let Some(open) = &mut self.transaction else { return Ok(None) };
+        let Some(open) = &mut self.session.transaction else { return Ok(None) };
         match statement {
             Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
             Statement::Insert(insert) => {
@@ -138,10 +139,10 @@ impl Session {
                     && let Some(mut run) = open
                         .inserts_mut()
                         .run
-                        .take_if(|run| run.fits(insert, values, &self.gateway.cluster.catalog.current()))
+                        .take_if(|run| run.fits(insert, values, &self.session.gateway.cluster.catalog.current()))
                 {
                     let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
-                    self.open_mut()?.inserts_mut().run = Some(run);
+                    self.session.open_mut()?.inserts_mut().run = Some(run);
                     if outcome.is_some() {
                         return Ok(outcome);
                     }
@@ -156,7 +157,7 @@ impl Session {
                 }
             }
         }
-        if self.open_mut()?.inserts().run.is_some() {
+        if self.session.open_mut()?.inserts().run.is_some() {
             Box::pin(self.end_run(false)).await?;
         }
         Ok(None)
@@ -164,13 +165,17 @@ impl Session {
 
     /// Whether [`Self::insert_bound`] is worth a try.
     pub fn takes_bound_rows(&self) -> bool {
-        let run = self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref());
+        let run = self.session.transaction.as_ref().and_then(|open| open.inserts().run.as_ref());
         run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX && !run.writer.needs_own_rows())
     }
 
     /// Whether [`Self::admit_bound`] must precede [`Self::insert_bound`].
     pub fn bound_rows_have_keys(&self) -> bool {
-        self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref()).is_some_and(|run| !run.keys.is_empty())
+        self.session
+            .transaction
+            .as_ref()
+            .and_then(|open| open.inserts().run.as_ref())
+            .is_some_and(|run| !run.keys.is_empty())
     }
 
     /// Locks and checks the keys of the row that [`Self::insert_bound`] must add next. Returns false if the statement
@@ -186,11 +191,11 @@ impl Session {
         let columns = run.bound.as_ref().and_then(|rows| rows.keys(bound, &run.keys, &run.maker, &run.format));
         let Some(columns) = columns else { return Ok(false) };
         let keys = RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|values| ("", values, true)))?;
-        let Some(mut run) = self.open_mut()?.inserts_mut().run.take() else { return Ok(false) };
+        let Some(mut run) = self.session.open_mut()?.inserts_mut().run.take() else { return Ok(false) };
         run.writer.cancel = cancel;
         let admitted = caught(self.admit(&mut run.writer, keys)).await;
         run.is_admitted = admitted.is_ok();
-        self.open_mut()?.inserts_mut().run = Some(run);
+        self.session.open_mut()?.inserts_mut().run = Some(run);
         match admitted {
             Err(error) if error.sqlstate == UNIQUE_VIOLATION => Ok(false),
             admitted => admitted.map(|_| true),
@@ -217,15 +222,16 @@ impl Session {
 
     /// The run, ready for an execution of the statement; `None` if the statement does not belong to it.
     fn run_of_bound(&mut self, name: &str, unnamed: Option<&Prepared>, bound: &Bound<'_>) -> Option<&mut InsertRun> {
-        let run = self.transaction.as_mut()?.inserts_mut().run.as_deref_mut()?;
+        let run = self.session.transaction.as_mut()?.inserts_mut().run.as_deref_mut()?;
         // The run has noted the row's keys, so the row must join it even if the catalog has changed meanwhile.
         if std::mem::take(&mut run.is_admitted) {
             return Some(run);
         }
-        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name).map(|(prepared, _)| prepared) };
+        let prepared =
+            if name.is_empty() { unnamed } else { self.session.prepared.get(name).map(|(prepared, _)| prepared) };
         let Prepared { statement: Statement::Insert(insert), parameters, .. } = prepared? else { return None };
         let values = values_for_run(insert).filter(|_| parameters.len() == bound.values.len())?;
-        let fits = run.fits(insert, values, &self.gateway.cluster.catalog.current());
+        let fits = run.fits(insert, values, &self.session.gateway.cluster.catalog.current());
         run.bound.as_mut().filter(|_| fits)?.select(insert, values, parameters, bound.oids, &run.maker);
         Some(run)
     }
@@ -273,8 +279,8 @@ impl Session {
     /// The provided columns of these executions, if they can join the run straight from their parameters.
     pub fn columns_of_batch(&self, prepared: &Prepared, executions: &[Bound<'_>]) -> Option<Vec<ArrayRef>> {
         let Statement::Insert(insert) = &prepared.statement else { return None };
-        let view = self.gateway.cluster.catalog.current();
-        let run = self.transaction.as_ref()?.inserts().run.as_ref()?;
+        let view = self.session.gateway.cluster.catalog.current();
+        let run = self.session.transaction.as_ref()?.inserts().run.as_ref()?;
         let values = values_for_run(insert).filter(|_| run.bound.is_some() && run.takes_batch(insert, &view))?;
         let mut rows = BoundRows::default();
         rows.select(insert, values, &prepared.parameters, executions.first()?.oids, &run.maker);
@@ -287,17 +293,17 @@ impl Session {
 
     /// Takes out the run if many executions of this statement can join it at once. The caller must put it back.
     pub(super) async fn run_for_batch(&mut self, insert: &Arc<Insert>) -> Result<Option<Box<InsertRun>>, SqlError> {
-        let view = self.gateway.cluster.catalog.current();
+        let view = self.session.gateway.cluster.catalog.current();
         let takes = |run: &mut Box<InsertRun>| run.takes_batch(insert, &view);
 
-        let Some(mut run) = self.open_mut()?.inserts_mut().run.take_if(takes) else { return Ok(None) };
+        let Some(mut run) = self.session.open_mut()?.inserts_mut().run.take_if(takes) else { return Ok(None) };
         run.gather()?;
         self.make_room(&mut run).await.map(|()| Some(run))
     }
 
     /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.
     pub(crate) async fn end_run(&mut self, is_last: bool) -> Result<(), SqlError> {
-        let Some(mut run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.take()) else {
+        let Some(mut run) = self.session.transaction.as_mut().and_then(|open| open.inserts_mut().run.take()) else {
             return Ok(());
         };
         run.gather()?;

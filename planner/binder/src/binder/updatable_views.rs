@@ -1,0 +1,256 @@
+//! Writes through views (<https://www.postgresql.org/docs/15/sql-createview.html#SQL-CREATEVIEW-UPDATABLE-VIEWS>).
+//! The target's relation has the table's columns and then the view's, of which only the latter are in scope. Once a
+//! clause is bound, each column of the view gives way to its expression over the table.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
+use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_COLUMN};
+
+use super::from::{endless_view, relation_of_view};
+use super::scope::with_volatility;
+use super::{Binder, Parameters};
+use crate::Result;
+use crate::casts::Context;
+use crate::catalog::{CheckOption, Found, TargetCatalog, View};
+use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, reader_of, references};
+use crate::rewrite::{rewrite_expr, rewrite_query};
+use crate::statement::ViewCheck;
+use crate::table_columns::visible_count;
+use crate::tree::{ColumnRef, Expr, Node, Query, Relation, Source, Test};
+use crate::types::{Field, Type};
+
+const NO_SINGLE_TABLE: &str = "The view does not read exactly one table or view.";
+
+/// A view and those below it, in terms of their table.
+pub(super) struct UpdatableView {
+    pub table: Arc<Table>,
+    pub is_only: bool,
+    pub columns: Vec<ViewColumn>,
+    /// The views from the table upwards.
+    layers: Vec<ViewLayer>,
+}
+
+pub(super) struct ViewColumn {
+    pub field: Field,
+    value: Expr,
+    /// The position in the table; `None` for a computed column.
+    position: Option<usize>,
+}
+
+struct ViewLayer {
+    name: Name,
+    condition: Option<Expr>,
+    is_barrier: bool,
+    is_checked: bool,
+}
+
+impl Binder<'_> {
+    /// For each column of a view, whether it can be assigned. `None` if the view takes no writes at all.
+    pub fn bind_updatable_columns(mut self, targets: &dyn TargetCatalog, name: &Name) -> Option<Vec<bool>> {
+        let view = self.updatable_view(targets, name, "update").ok()??;
+        Some(view.columns.iter().map(|column| column.position.is_some()).collect())
+    }
+
+    /// `None` unless the name means a plain view. `verb` words the error for one that takes no writes.
+    pub(super) fn updatable_view(
+        &mut self,
+        targets: &dyn TargetCatalog,
+        name: &Name,
+        verb: &str,
+    ) -> Result<Option<UpdatableView>> {
+        let Ok(Found::View(view @ View { is_plain: true, .. })) = self.catalog.definition(name) else {
+            return Ok(None);
+        };
+        let (columns, source) = self.view_for_write(view)?;
+        self.flattened(targets, &columns, &source, verb)
+    }
+
+    /// Binds a view whose owner need not be allowed to read the relation below it. No reader may share the result.
+    pub(super) fn view_for_write(&mut self, view: View<'_>) -> Result<(Vec<Field>, Source)> {
+        let mut parameters = Parameters::default();
+        let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
+        inner.views =
+            self.views.iter().filter(|(_, query)| query.is_none()).map(|(key, _)| (key.clone(), None)).collect();
+        if inner.views.insert((view.name.schema.clone(), view.name.name.clone()), None).is_some() {
+            return Err(endless_view(&view.name));
+        }
+        inner.writes_first_relation = true;
+        let query = inner.query(&*parse_query_text(&view.query)?).map_err(SqlError::without_place)?;
+        Ok(relation_of_view(&view, Arc::new(query)))
+    }
+
+    /// `None` for a relation that is neither a table of users nor a plain view.
+    fn flattened(
+        &mut self,
+        targets: &dyn TargetCatalog,
+        fields: &[Field],
+        source: &Source,
+        verb: &str,
+    ) -> Result<Option<UpdatableView>> {
+        let (name, query) = match source {
+            Source::Table { table, is_only, .. } => {
+                return Ok(targets
+                    .target(&table.name)
+                    .ok()
+                    .map(|table| UpdatableView::of_table(table, *is_only, targets)));
+            }
+            Source::View { name, query, .. } => (name, query),
+            _ => return Ok(None),
+        };
+        let Found::View(View { is_plain: true, is_barrier, check_option, .. }) = self.catalog.definition(name)? else {
+            return Ok(None);
+        };
+        let reject = |reason| {
+            SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot {verb} view \"{}\"", name.name))
+                .with_detail(reason)
+        };
+        let below = written_relation(query).map_err(reject)?;
+        let below = crate::deeper(|| self.flattened(targets, &below.columns, &below.source, verb))?;
+        let mut view = below.ok_or_else(|| reject(NO_SINGLE_TABLE))?;
+        let columns = fields.iter().zip(&query.targets).map(|(field, value)| {
+            let position =
+                if let Node::Column(column) = value.node { view.columns[column.position].position } else { None };
+            let mut value = view.over_table(value);
+            if value.of != field.of {
+                value = self.convert(value, &field.of, field.typmod, Context::Assignment)?;
+            }
+            Ok(ViewColumn { field: field.clone(), value, position })
+        });
+        let columns = columns.collect::<Result<_>>()?;
+        let condition = query.condition.as_ref().map(|condition| view.over_table(condition));
+        view.layers.iter_mut().for_each(|layer| layer.is_checked |= check_option == CheckOption::Cascaded);
+        view.layers.push(ViewLayer {
+            name: name.clone(),
+            condition,
+            is_barrier,
+            is_checked: check_option != CheckOption::None,
+        });
+        Ok(Some(UpdatableView { columns, ..view }))
+    }
+}
+
+impl UpdatableView {
+    fn of_table(table: Arc<Table>, is_only: bool, targets: &dyn TargetCatalog) -> Self {
+        let columns = (0..visible_count(&table)).map(|position| {
+            let field = targets.column(&table.schema.columns[position]);
+            ViewColumn { value: Expr::column(TARGET, position, &field), field, position: Some(position) }
+        });
+        Self { columns: columns.collect(), table, is_only, layers: Vec::new() }
+    }
+
+    pub(super) fn name(&self) -> &Name {
+        &self.layers[self.layers.len() - 1].name
+    }
+
+    /// The views from the statement's target downwards.
+    pub(super) fn path(&self) -> Vec<Name> {
+        self.layers.iter().rev().map(|layer| layer.name.clone()).collect()
+    }
+
+    /// The position in the table of a column that gets a value.
+    pub(super) fn position_of(&self, name: &str, verb: &str) -> Result<usize> {
+        let view = &self.name().name;
+        let Some(column) = self.columns.iter().find(|column| column.field.name == name) else {
+            return Err(SqlError::new(
+                UNDEFINED_COLUMN,
+                format!("column \"{name}\" of relation \"{view}\" does not exist"),
+            ));
+        };
+        column.position.ok_or_else(|| match self.columns.iter().any(|column| column.position.is_some()) {
+            true => SqlError::unsupported(format!("cannot {verb} column \"{name}\" of view \"{view}\""))
+                .with_detail("The column is computed."),
+            false => SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot {verb} view \"{view}\""))
+                .with_detail("All columns of the view are computed."),
+        })
+    }
+
+    /// The rows of the table that the views show, with all their stored columns.
+    pub(super) fn filtered(&self, stored: &[Field], table: Source) -> Source {
+        self.layers.iter().fold(table, |below, layer| {
+            let volatility =
+                if let Source::View { query, .. } = &below { query.volatility } else { Default::default() };
+            let mut query =
+                Query { condition: layer.condition.clone(), volatility, ..reader_of(stored.to_vec(), below) };
+            query.relations[TARGET].alias.clone_from(&self.table.name);
+            let names = query.names.clone();
+            let query = Arc::new(with_volatility(query));
+            Source::View { name: layer.name.clone(), names, query, is_barrier: layer.is_barrier }
+        })
+    }
+
+    pub(super) fn checks(&self, stored: &[Field]) -> Vec<ViewCheck> {
+        let check = |layer: &ViewLayer| {
+            let is_hidden = Expr::new(Node::Test(Box::new(layer.condition.clone()?), Test::NotTrue), Type::Bool);
+            let (names, targets) = columns_of(TARGET, stored).into_iter().unzip();
+            let query = with_volatility(Query { names, targets, condition: Some(is_hidden), ..Query::default() });
+            let inputs = Some(references(TARGET, stored.len()).collect());
+            let violations = OutputQuery { inputs, ..OutputQuery::new(query, ColumnUse::External) };
+            Some(ViewCheck { view: layer.name.name.clone(), violations })
+        };
+        self.layers.iter().filter(|layer| layer.is_checked).filter_map(check).collect()
+    }
+
+    /// Replaces the view's columns of a relation, which follow the stored ones.
+    pub(super) fn expand(&self, query: &mut Query, relation: usize) {
+        let width = self.table.schema.columns.len();
+        rewrite_query(query, 0, &mut |part, depth| {
+            self.replace(part, ColumnRef { up: depth, relation, position: width })
+        });
+    }
+
+    /// An expression of the view above this one.
+    fn over_table(&self, value: &Expr) -> Expr {
+        let mut value = value.clone();
+        rewrite_expr(&mut value, 0, &mut |part, depth| {
+            part.place = None;
+            self.replace(part, ColumnRef { up: depth, relation: TARGET, position: 0 });
+        });
+        value
+    }
+
+    /// `first` is the reference to the view's first column.
+    fn replace(&self, part: &mut Expr, first: ColumnRef) {
+        let Node::Column(column) = part.node else { return };
+        if (column.up, column.relation) != (first.up, first.relation) || column.position < first.position {
+            return;
+        }
+        // The marker of the whole row follows the last column.
+        let marker = || Expr::new(Node::Constant(true.into()), Type::Bool);
+        *part = self.columns.get(column.position - first.position).map_or_else(marker, |column| column.value.clone());
+        rewrite_expr(part, 0, &mut |inner, depth| match &mut inner.node {
+            Node::Column(stored) if stored.up == depth => {
+                *stored = ColumnRef { up: depth + first.up, relation: first.relation, ..*stored };
+            }
+            _ => {}
+        });
+    }
+}
+
+/// Rejects CHECK OPTION for a view with this query, if no row can be written through it.
+pub fn check_takes_check_option(query: &Query) -> Result<()> {
+    let has_column = query.targets[..query.names.len()].iter().any(|value| matches!(value.node, Node::Column(_)));
+    let reason = written_relation(query).err().or((!has_column).then_some("All columns of the view are computed."));
+    let message = "WITH CHECK OPTION is supported only on automatically updatable views";
+    reason.map_or(Ok(()), |reason| Err(SqlError::unsupported(message).with_detail(reason)))
+}
+
+/// The relation whose rows are those of a view, or the reason why there is none.
+fn written_relation(query: &Query) -> std::result::Result<&Relation, &'static str> {
+    let obstacles = [
+        (query.distinct.is_some(), "The view has DISTINCT."),
+        (query.groups.is_some() || query.having.is_some(), "The view has groups or aggregates."),
+        (!query.ctes.is_empty(), "The view has a WITH clause."),
+        (query.limit.is_some() || query.offset.is_some(), "The view has LIMIT or OFFSET."),
+        (!query.windows.is_empty() || query.qualify.is_some(), "The view has window functions."),
+        (!query.sets.is_empty(), "The view has set-returning functions."),
+    ];
+    match (obstacles.into_iter().find(|(applies, _)| *applies), query.relations.as_slice()) {
+        (Some((_, reason)), _) => Err(reason),
+        (_, [only @ Relation { source: Source::Table { sample: None, .. } | Source::View { .. }, .. }]) => Ok(only),
+        _ => Err(NO_SINGLE_TABLE),
+    }
+}

@@ -1,0 +1,107 @@
+//! The triggers of the rows that a checker changes. The checker has the transaction's writes, and lends them back.
+
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, TRIGGERED_DATA_CHANGE_VIOLATION};
+
+use super::ConstraintChecker;
+use crate::dml::after_events::AfterEvent;
+use crate::dml::executor::WriteExecutor;
+use crate::dml::routine_host::RoutineHost;
+use crate::dml::update_delete::hashes_of_rows;
+use crate::dml::write_state::ActiveTriggers;
+use crate::statement_snapshot::StatementSnapshot;
+
+/// Which rows BEFORE triggers have let pass, with their old and new versions.
+pub(crate) type PassedRows = (BooleanArray, RecordBatch, RecordBatch);
+
+impl ConstraintChecker {
+    pub(super) fn triggers(&self) -> Option<&ActiveTriggers> {
+        self.host.as_ref()?.write_state().triggers.as_deref()
+    }
+
+    /// Rejects the change of a row that an enclosing statement is about to replace, which would leave two new rows.
+    pub(super) fn check_not_pending(&self, table: &Table, gone: &RecordBatch) -> Result<(), SqlError> {
+        for (_, rows) in self.pending.iter().filter(|(id, _)| *id == table.id) {
+            if hashes_of_rows(table, gone)?.iter().any(|hash| rows.as_ref().is_none_or(|rows| rows.contains(hash))) {
+                let message = format!(
+                    "a trigger or function changes rows of table \"{}\" that the current command is about to change",
+                    table.name
+                );
+                return Err(SqlError::new(TRIGGERED_DATA_CHANGE_VIOLATION, message).with_hint("Use an AFTER trigger."));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fires the BEFORE STATEMENT triggers of an action, which is a statement even if it finds no row. The result is
+    /// for [`Self::end_action`].
+    pub(super) async fn begin_action(
+        &mut self,
+        table: &Arc<Table>,
+        event: TriggerEvent,
+        assigned: &[usize],
+    ) -> Result<Option<AfterEvent>, SqlError> {
+        let Some(mut executor) = self.lend_writes(table)? else { return Ok(None) };
+        executor.triggers_mut()?.is_within_action = true;
+        let begun = Box::pin(executor.begin_event(table, event, assigned)).await;
+        self.reclaim_writes().and(begun)
+    }
+
+    pub(super) fn end_action(&mut self, after: Option<AfterEvent>) {
+        self.events.extend(after);
+        if let Some(triggers) = self.host.as_mut().and_then(|host| host.write_state_mut().triggers.as_mut()) {
+            triggers.is_within_action = false;
+        }
+    }
+
+    /// Fires the BEFORE triggers for rows that were read at `snapshot`, and are about to be replaced or deleted.
+    pub(crate) fn fire_before<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        gone: RecordBatch,
+        come: RecordBatch,
+        snapshot: &'a StatementSnapshot,
+    ) -> BoxFuture<'a, Result<PassedRows, SqlError>> {
+        Box::pin(async move {
+            if self.host.is_none() || gone.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
+                return Ok(all_passed(gone, come));
+            }
+            // A conflict repeats the statement, and should do so before a trigger has taken values of a sequence.
+            self.lock_rows(table, &gone, snapshot).await?;
+            let Some(mut executor) = self.lend_writes(table)? else { return Ok(all_passed(gone, come)) };
+            let passed = executor.fire_before(table, gone, come).await;
+            self.reclaim_writes().and(passed)
+        })
+    }
+
+    /// `None` if no trigger of the table can fire. Otherwise [`Self::reclaim_writes`] must follow.
+    fn lend_writes(&mut self, table: &Table) -> Result<Option<WriteExecutor<'_>>, SqlError> {
+        let Some(host) = self.host.as_mut().filter(|_| self.catalog.has_triggers(table.id)) else { return Ok(None) };
+        let open = host.open_mut()?;
+        *open.writes_mut() = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));
+        open.continue_after(self.command);
+        *open.deferral_mut() = self.deferral.take().unwrap_or_default();
+        *open.replaced_mut() = self.replaced.take();
+        Ok(Some(host.dml()))
+    }
+
+    fn reclaim_writes(&mut self) -> Result<(), SqlError> {
+        let ended = || SqlError::new(INTERNAL_ERROR, "a trigger has ended the transaction");
+        let open = self.host.as_mut().ok_or_else(ended)?.open_mut()?;
+        self.writes = open.writes_mut().take().ok_or_else(ended)?;
+        self.replaced = open.replaced_mut().take();
+        self.deferral = Some(std::mem::take(open.deferral_mut()));
+        self.command = open.next_command();
+        Ok(())
+    }
+}
+
+pub(crate) fn all_passed(gone: RecordBatch, come: RecordBatch) -> PassedRows {
+    (vec![true; gone.num_rows().max(come.num_rows())].into(), gone, come)
+}

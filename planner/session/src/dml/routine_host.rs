@@ -1,0 +1,93 @@
+//! All that writes need of triggers and functions.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use datafusion::physical_plan::ExecutionPlan;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{Trigger, TriggerEvent};
+use tokio_util::sync::CancellationToken;
+
+use super::write_state::WriteState;
+
+pub(crate) trait RoutineHost {
+    type Loan;
+
+    /// The state of the running statement. The statements of its triggers and functions have their own.
+    fn write_state(&self) -> &WriteState;
+
+    fn write_state_mut(&mut self) -> &mut WriteState;
+
+    fn code_context(&self) -> CodeContext<'_>;
+
+    /// Opens a transaction that ends with the statement, unless one is open. The statement's code may use it too.
+    fn open_shared_transaction(&mut self);
+
+    /// Ends such a transaction after the last batch of a COPY.
+    fn end_copy(&mut self, result: Result<u64, SqlError>) -> BoxFuture<'_, Result<u64, SqlError>>;
+
+    /// Starts a plan whose functions may write, but not to the table `changed`.
+    fn run_plan<'a>(
+        &'a mut self,
+        plan: Arc<dyn ExecutionPlan>,
+        changed: Option<TableId>,
+        cancel: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<RowStream, SqlError>>;
+
+    /// Lets the statement's functions write until [`Self::reclaim_transaction`].
+    fn lend_transaction(&mut self) -> Option<Self::Loan>;
+
+    fn reclaim_transaction(&mut self, loan: Self::Loan) -> BoxFuture<'_, ()>;
+
+    /// Moves the transaction to another host until [`Self::rejoin`].
+    fn fork(&mut self) -> Self;
+
+    fn rejoin(&mut self, forked: Self);
+
+    /// Returns the rows of BEFORE ROW triggers, and none for other triggers.
+    fn call_triggers<'a>(&'a mut self, call: TriggerCall<'a>) -> BoxFuture<'a, Result<TriggerRows, SqlError>>;
+
+    /// Whether a trigger or its condition may read or write a table.
+    fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool;
+}
+
+/// The hashes of rows that a statement has read and is about to replace; `None` for any row of the table.
+pub(crate) type PendingRows = (TableId, Option<Arc<HashSet<u128>>>);
+
+/// The code around the running statement, and within it.
+pub(crate) struct CodeContext<'a> {
+    /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
+    pub may_fire: bool,
+    pub has_run_code: bool,
+    /// Whether the statement's last plan calls a volatile function.
+    pub expects_writes: bool,
+    /// Whether the statement is one of a routine or a DO block.
+    pub is_nested: bool,
+    /// Whether `distributed_exec` runs the statement once for each data node, at one snapshot.
+    pub is_by_node: bool,
+    /// The rows of the enclosing statements.
+    pub pending: &'a [PendingRows],
+}
+
+pub(crate) struct TriggerCall<'a> {
+    pub catalog: &'a StatementCatalog,
+    pub table: &'a Table,
+    pub event: TriggerEvent,
+    /// Triggers of one timing and level, in their order.
+    pub triggers: &'a [Trigger],
+    /// Old and new rows; `None` for statement triggers.
+    pub rows: Option<(&'a RecordBatch, &'a RecordBatch)>,
+    /// Rows that the triggers must not change.
+    pub pending: Option<PendingRows>,
+    /// Whether the action of a foreign key fires them. In PostgreSQL that is a trigger, which `pg_trigger_depth` counts.
+    pub is_within_action: bool,
+}
+
+/// Which rows have passed, and all stored columns of their new versions. A DELETE has no columns.
+pub(crate) type TriggerRows = (BooleanArray, Vec<ArrayRef>);

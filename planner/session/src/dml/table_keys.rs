@@ -1,0 +1,39 @@
+//! The unique keys of a table, and the foreign keys that lead to it.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::key_hash::has_one_spelling;
+use meridian_proto::{SqlType, TableId};
+
+pub(crate) const MIXED_NULLS: &str = "MATCH FULL does not allow mixing of null and nonnull key values.";
+
+/// The keys of a table, each with its constraint.
+pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &Key)> {
+    table.constraints.iter().filter_map(|constraint| constraint.key().map(|key| (constraint, key)))
+}
+
+/// The foreign keys that refer to a table, its own included, each with the table that has it.
+pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
+    let mut found = Vec::new();
+    for other in catalog.view.tables().filter_map(|other| catalog.overlay.table(other)) {
+        let points = other.constraints.iter().filter(|of| of.foreign().is_some_and(|foreign| foreign.table == table));
+        found.extend(points.map(|constraint| (Arc::clone(&other), constraint.clone())));
+    }
+    found
+}
+
+pub(crate) fn check_one_spelling(of: &SqlType) -> Result<(), SqlError> {
+    if of.record().is_none_or(|record| record.oid == 0) || has_one_spelling(of) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("unique keys on type {of} are not supported"))
+        .with_hint("Create a unique index on the fields, such as ((c).a)."))
+}
+
+pub(super) fn refers_to_itself(table: &Table) -> bool {
+    table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id)
+}

@@ -1,0 +1,368 @@
+//! Fires a statement's triggers. They run before rows are split by chunk and replica, so each fires once. A statement
+//! that is repeated after a conflict has undone the work of its triggers first.
+
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::statement::BoundOperation;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::row_expressions::reads_column;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::object::{Trigger, TriggerEvent};
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+use tokio_util::sync::CancellationToken;
+
+use super::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_foreign_keys};
+use super::constraint_checker::{PassedRows, all_passed, splits_twins};
+use super::executor::WriteExecutor;
+use super::routine_host::{PendingRows, RoutineHost, TriggerCall, TriggerRows};
+use super::rows::RowMaker;
+use super::table_writer::TableWriter;
+use super::update_delete::{Changed, hashes_of_rows};
+use super::write_context::WriteContext;
+use super::write_state::{ActiveTriggers, TriggerTiming, WriteState};
+use crate::statement_snapshot::StatementSnapshot;
+
+/// Size of the queued rows at which AFTER triggers fire before their statement's end. A COPY may be of any size.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+
+impl WriteExecutor<'_> {
+    /// Fires the BEFORE STATEMENT triggers of an operation.
+    pub(super) async fn begin_operation(
+        &mut self,
+        operation: &BoundOperation,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let (table, inserts, changes): (_, _, Vec<Option<&Vec<usize>>>) = match operation {
+            BoundOperation::Query(_) | BoundOperation::Lock(_) => return Ok(()),
+            _ if catalog.triggers().next().is_none() => return Ok(()),
+            BoundOperation::Insert(insert) => {
+                (&insert.table, true, insert.update().map(|update| Some(&update.assigned)).into_iter().collect())
+            }
+            BoundOperation::Change(change) => (&change.table, false, vec![change.assigned.as_ref()]),
+            BoundOperation::Merge(merge) => {
+                let changes = merge.matched.iter().map(|change| change.assigned.as_ref()).collect();
+                (&merge.table, !merge.unmatched.is_empty(), changes)
+            }
+        };
+        let assigned: Vec<usize> = changes.iter().flatten().copied().flatten().copied().collect();
+        let all = [
+            (TriggerEvent::Insert, inserts),
+            (TriggerEvent::Update, !assigned.is_empty()),
+            (TriggerEvent::Delete, changes.contains(&None)),
+        ];
+        let events: Vec<_> = all.into_iter().filter_map(|(event, occurs)| occurs.then_some(event)).collect();
+        Box::pin(self.begin_events(catalog, table, &events, &assigned)).await?;
+        if self.is_firing() {
+            self.queue_foreign_keys();
+        }
+        Ok(())
+    }
+
+    /// Queues the AFTER STATEMENT triggers of the running operation.
+    pub(super) fn end_operation(&mut self) {
+        if let WriteState { triggers: Some(triggers), queue, .. } = self.session.write_state_mut() {
+            enqueue(queue, triggers.at_end.drain(..).rev());
+        }
+    }
+
+    /// Fires the BEFORE triggers of a TRUNCATE. [`Self::end_writes`] fires the others.
+    pub(crate) async fn begin_truncate(
+        &mut self,
+        catalog: &StatementCatalog,
+        table: &Arc<Table>,
+    ) -> Result<(), SqlError> {
+        self.begin_events(catalog, table, &[TriggerEvent::Truncate], &[]).await?;
+        self.end_operation();
+        Ok(())
+    }
+
+    pub(super) async fn begin_events(
+        &mut self,
+        catalog: &StatementCatalog,
+        table: &Arc<Table>,
+        events: &[TriggerEvent],
+        assigned: &[usize],
+    ) -> Result<(), SqlError> {
+        // Actions of foreign keys may lead to other tables.
+        let may_cascade = events.iter().any(|event| replaces_rows(*event))
+            && table.hypertable().is_none()
+            && !table.constraints.is_empty();
+        if !self.session.code_context().may_fire
+            || !(may_cascade || catalog.has_triggers(table.id))
+            || catalog.actor.is_superuser && self.session.settings().is_replica()
+        {
+            return Ok(());
+        }
+        self.session.open_shared_transaction();
+        if !self.is_firing() {
+            let triggers = ActiveTriggers::new(catalog.clone(), self.session.open_mut()?.mark());
+            self.session.write_state_mut().triggers = Some(Box::new(triggers));
+        }
+        for event in events {
+            let after = self.begin_event(table, *event, assigned).await?;
+            self.triggers_mut()?.at_end.extend(after);
+        }
+        Ok(())
+    }
+
+    /// Fires BEFORE STATEMENT triggers unless they have fired, and returns the event of the AFTER STATEMENT ones.
+    pub(super) async fn begin_event(
+        &mut self,
+        table: &Arc<Table>,
+        event: TriggerEvent,
+        assigned: &[usize],
+    ) -> Result<Option<AfterEvent>, SqlError> {
+        if event == TriggerEvent::Update {
+            let set = self.with_generated(table, assigned)?;
+            self.triggers_mut()?.set_columns.insert(table.id, set);
+        }
+        if !self.triggers()?.begun.contains(&(table.id, event)) {
+            self.triggers_mut()?.begun.push((table.id, event));
+            let triggers = self.triggers()?.select(table, event, TriggerTiming::BeforeStatement);
+            // The statement has its snapshot already, and would replace versions of rows that a trigger has deleted.
+            // An action reads its rows afterwards.
+            let is_exposed = replaces_rows(event) && !self.triggers()?.is_within_action;
+            self.fire(table, event, &triggers, None, is_exposed.then_some((table.id, None))).await?;
+        }
+        Ok(self.triggers()?.after_statement(table, event))
+    }
+
+    /// The columns that count for UPDATE OF. A generated column is set with its sources, of which a BEFORE UPDATE
+    /// trigger may change any.
+    fn with_generated(&self, table: &Table, assigned: &[usize]) -> Result<Vec<usize>, SqlError> {
+        let catalog = &self.triggers()?.catalog;
+        let changes_rows = |trigger: &Trigger| {
+            trigger.table == table.id
+                && trigger.is_before
+                && trigger.is_for_rows
+                && trigger.fires_on(TriggerEvent::Update)
+        };
+        let is_set = |position: &usize| match table.generated(table.schema.columns[*position].id) {
+            _ if assigned.contains(position) => true,
+            Some(GeneratedKind::Stored(text)) => {
+                catalog.triggers().any(|(_, trigger)| changes_rows(trigger))
+                    || reads_column(table, text, &self.session.planning(catalog), &|source| assigned.contains(&source))
+            }
+            _ => false,
+        };
+        Ok((0..table.schema.columns.len()).filter(is_set).collect())
+    }
+
+    fn triggers(&self) -> Result<&ActiveTriggers, SqlError> {
+        self.session.write_state().triggers.as_deref().ok_or_else(no_triggers)
+    }
+
+    pub(super) fn triggers_mut(&mut self) -> Result<&mut ActiveTriggers, SqlError> {
+        self.session.write_state_mut().triggers.as_deref_mut().ok_or_else(no_triggers)
+    }
+
+    /// Lets a statement's rows reach its BEFORE ROW triggers unchecked.
+    pub(super) fn for_triggers(&self, maker: RowMaker, event: TriggerEvent) -> RowMaker {
+        let fires = !self.before_row(&maker.table, event).is_empty();
+        maker.before_triggers(fires)
+    }
+
+    fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
+        let active = self.session.write_state().triggers.as_ref();
+        active.map(|active| active.select(table, event, TriggerTiming::BeforeRow)).unwrap_or_default()
+    }
+
+    /// Whether a BEFORE trigger may read its own table. It must then see the statement's earlier rows.
+    fn looks_back(&self, table: &Table) -> Result<bool, SqlError> {
+        let active = self.triggers()?;
+        let events = active.begun.iter().filter(|(id, _)| *id == table.id);
+        let mut triggers = events.flat_map(|(_, event)| self.before_row(table, *event));
+        Ok(triggers.any(|trigger| self.session.may_reach(&trigger, table, &active.catalog)))
+    }
+
+    /// Writes new rows with their triggers.
+    pub(super) async fn send_firing(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+        let table = Arc::clone(&writer.table);
+        let none = batch.slice(0, 0);
+        let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
+        let length = if batch.num_rows() < 2 || self.looks_back(&table)? { 1 } else { batch.num_rows() };
+        for start in (0..batch.num_rows()).step_by(length) {
+            let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
+            if rows.num_rows() == 0 {
+                continue;
+            }
+            self.renew(&mut writer.snapshot);
+            let before_checks = self.session.write_state().queue.len();
+            self.hold(writer, rows).await?;
+            let state = self.session.write_state_mut();
+            let has_checks = state.queue.range(before_checks..).any(|event| matches!(event, AfterEvent::References(_)));
+            let (early, late) =
+                after.split_at(if has_checks { after.partition_point(precedes_foreign_keys) } else { 0 });
+            for new in &writer.held {
+                for (triggers, place) in [(late, state.queue.len()), (early, before_checks)] {
+                    if !triggers.is_empty() {
+                        let rows = ChangedRows { table: Arc::clone(&table), gone: none.clone(), come: new.clone() };
+                        state.queue.insert(place, AfterEvent::RowTriggers(rows, triggers.into()));
+                    }
+                }
+            }
+            for event in state.queue.range(before_checks..) {
+                if let AfterEvent::RowTriggers(rows, _) = event {
+                    state.queued_bytes += batch_bytes(&rows.gone) + batch_bytes(&rows.come);
+                }
+            }
+            self.send_held(writer, false).await?;
+        }
+        if self.session.write_state().queued_bytes > QUEUE_BYTES_MAX {
+            self.fire_row_triggers(&writer.catalog, &writer.cancel).await?;
+        }
+        Ok(())
+    }
+
+    /// Frees the memory of the queue. Foreign keys and statement triggers still wait for the end.
+    async fn fire_row_triggers(
+        &mut self,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.session.write_state_mut().queued_bytes = 0;
+        for event in std::mem::take(&mut self.session.write_state_mut().queue) {
+            match event {
+                AfterEvent::RowTriggers(..) => self.run_event(event, catalog, cancel).await?,
+                _ => self.session.write_state_mut().queue.push_back(event),
+            }
+        }
+        Ok(())
+    }
+
+    /// Undoes the work of the triggers of a COPY that has failed. A loader may go on without the bad rows.
+    pub(super) async fn undo_firing(&mut self) -> Result<(), SqlError> {
+        match std::mem::take(self.session.write_state_mut()).triggers {
+            Some(triggers) => Box::pin(self.session.go_back(triggers.start)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Fires the BEFORE ROW triggers of an UPDATE or DELETE.
+    pub(super) async fn before_change(
+        &mut self,
+        table: &Arc<Table>,
+        changed: Changed,
+        snapshot: &mut StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<Changed, SqlError> {
+        self.renew(snapshot);
+        if changed.gone.num_rows() == 0 || self.before_row(table, event_of(&changed.gone, &changed.come)).is_empty() {
+            return Ok(changed);
+        }
+        let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
+        let passed = checker.fire_before(table, changed.gone.clone(), changed.come, snapshot).await;
+        self.give_back(checker);
+        self.renew(snapshot);
+        let (kept, gone, come) = passed?;
+        let mut written = changed.written;
+        if written.num_rows() > 0 {
+            written = filter_record_batch(&written, &kept)?;
+        }
+        if come.num_rows() > 0 {
+            let columns = [come.columns(), &written.columns()[come.num_columns()..]].concat();
+            written = RecordBatch::try_new(written.schema(), columns)?;
+        }
+        Ok(Changed { gone, come, written, splits_twins: splits_twins(table, &changed.gone, &kept)? })
+    }
+
+    /// Fires BEFORE ROW triggers, computes the generated columns of the rows that they return, and checks those rows.
+    pub(super) async fn fire_before(
+        &mut self,
+        table: &Arc<Table>,
+        gone: RecordBatch,
+        come: RecordBatch,
+    ) -> Result<PassedRows, SqlError> {
+        let event = event_of(&gone, &come);
+        let triggers = self.before_row(table, event);
+        if triggers.is_empty() {
+            return Ok(all_passed(gone, come));
+        }
+        let pending = match self.triggers()?.merged_rows.clone() {
+            Some(merged) => merged,
+            None => Arc::new(hashes_of_rows(table, &gone)?.into_iter().collect()),
+        };
+        let (kept, columns) =
+            self.fire(table, event, &triggers, Some((&gone, &come)), Some((table.id, Some(pending)))).await?;
+        let gone = if event == TriggerEvent::Insert { gone } else { filter_record_batch(&gone, &kept)? };
+        if event == TriggerEvent::Delete {
+            return Ok((kept, gone, come));
+        }
+        let planning = self.session.planning(&self.triggers()?.catalog);
+        let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
+        let come = maker.complete(&columns, kept.true_count())?;
+        Ok((kept, gone, come))
+    }
+
+    /// Runs the queue of a statement that has succeeded so far, and forgets the statement's state.
+    pub(crate) async fn end_writes<T>(
+        &mut self,
+        mut result: Result<T, SqlError>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<T, SqlError> {
+        self.end_operation();
+        self.session.write_state_mut().has_changing_parts = false;
+        while result.is_ok()
+            && let Some(event) = self.session.write_state_mut().queue.pop_front()
+        {
+            result = Box::pin(self.run_event(event, catalog, cancel)).await.and(result);
+        }
+        *self.session.write_state_mut() = WriteState::default();
+        result
+    }
+
+    async fn run_event(
+        &mut self,
+        event: AfterEvent,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        match event {
+            AfterEvent::RowTriggers(ChangedRows { table, gone, come }, triggers) => {
+                self.fire(&table, event_of(&gone, &come), &triggers, Some((&gone, &come)), None).await.map(drop)
+            }
+            AfterEvent::StatementTriggers(table, event, triggers) => {
+                self.fire(&table, event, &triggers, None, None).await.map(drop)
+            }
+            AfterEvent::Actions(..) | AfterEvent::References(_) => {
+                let command = self.session.open_mut()?.next_command();
+                let mut checker = self.checker(None, catalog, command, cancel);
+                let result = checker.run_foreign_keys(event).await;
+                self.give_back(checker);
+                result.map(drop)
+            }
+        }
+    }
+
+    async fn fire(
+        &mut self,
+        table: &Table,
+        event: TriggerEvent,
+        triggers: &[Trigger],
+        rows: Option<(&RecordBatch, &RecordBatch)>,
+        pending: Option<PendingRows>,
+    ) -> Result<TriggerRows, SqlError> {
+        if triggers.is_empty() {
+            return Ok((BooleanArray::new_null(0), Vec::new()));
+        }
+        let catalog = &self.triggers()?.catalog.clone();
+        let is_within_action = self.triggers()?.is_within_action;
+        self.session
+            .call_triggers(TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action })
+            .await
+    }
+}
+
+fn replaces_rows(event: TriggerEvent) -> bool {
+    matches!(event, TriggerEvent::Update | TriggerEvent::Delete)
+}
+
+fn no_triggers() -> SqlError {
+    SqlError::new(INTERNAL_ERROR, "the statement has no triggers")
+}

@@ -1,0 +1,83 @@
+//! The state of one writing statement between its operations and batches.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{Trigger, TriggerEvent};
+
+use super::after_events::AfterEvent;
+use crate::transaction::savepoints::Mark;
+
+#[derive(Default)]
+pub(crate) struct WriteState {
+    /// `None` if no trigger can fire.
+    pub(super) triggers: Option<Box<ActiveTriggers>>,
+    pub(super) queue: VecDeque<AfterEvent>,
+    /// Size of the inserted rows that wait for their triggers.
+    pub(super) queued_bytes: usize,
+    /// Whether foreign keys wait in the queue. Otherwise nothing can come between a write and its foreign keys.
+    pub(super) queues_foreign_keys: bool,
+    /// Whether one of several parts replaces rows, so that a key which exists now may be gone at the end.
+    pub(super) has_changing_parts: bool,
+}
+
+pub(super) struct ActiveTriggers {
+    pub catalog: StatementCatalog,
+    pub start: Mark,
+    /// The tables and events whose BEFORE STATEMENT triggers have fired.
+    pub begun: Vec<(TableId, TriggerEvent)>,
+    /// The AFTER STATEMENT triggers of the running operation, the first one last.
+    pub at_end: Vec<AfterEvent>,
+    /// The columns that the latest operation or action on each table sets, for UPDATE OF.
+    pub set_columns: HashMap<TableId, Vec<usize>>,
+    /// The hashes of the rows of all WHEN clauses, while the BEFORE triggers of a MERGE fire.
+    pub merged_rows: Option<Arc<HashSet<u128>>>,
+    pub is_within_action: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum TriggerTiming {
+    BeforeStatement,
+    BeforeRow,
+    AfterRow,
+    AfterStatement,
+}
+
+impl ActiveTriggers {
+    pub fn new(catalog: StatementCatalog, start: Mark) -> Self {
+        Self {
+            catalog,
+            start,
+            begun: Vec::new(),
+            at_end: Vec::new(),
+            set_columns: HashMap::new(),
+            merged_rows: None,
+            is_within_action: false,
+        }
+    }
+
+    /// The triggers that fire, in their order.
+    pub fn select(&self, table: &Table, event: TriggerEvent, timing: TriggerTiming) -> Vec<Trigger> {
+        let is_before = matches!(timing, TriggerTiming::BeforeStatement | TriggerTiming::BeforeRow);
+        let is_for_rows = matches!(timing, TriggerTiming::BeforeRow | TriggerTiming::AfterRow);
+        let set = self.set_columns.get(&table.id).map_or(&[][..], Vec::as_slice);
+        let is_set = |name: &String| table.schema.position(name).is_some_and(|position| set.contains(&position));
+        let fires = |trigger: &&Trigger| {
+            (trigger.table, trigger.is_before, trigger.is_for_rows) == (table.id, is_before, is_for_rows)
+                && trigger.is_enabled
+                && trigger.fires_on(event)
+                && (event != TriggerEvent::Update || trigger.columns.is_empty() || trigger.columns.iter().any(is_set))
+        };
+        let mut found: Vec<_> = self.catalog.triggers().map(|(_, trigger)| trigger).filter(fires).cloned().collect();
+        found.sort_by(|one, other| one.name.cmp(&other.name));
+        found
+    }
+
+    pub fn after_statement(&self, table: &Arc<Table>, event: TriggerEvent) -> Option<AfterEvent> {
+        let triggers = self.select(table, event, TriggerTiming::AfterStatement);
+        (!triggers.is_empty()).then(|| AfterEvent::StatementTriggers(Arc::clone(table), event, triggers))
+    }
+}

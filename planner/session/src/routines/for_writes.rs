@@ -1,0 +1,85 @@
+//! Serves the triggers and functions of statements that write.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::physical_plan::ExecutionPlan;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::TableId;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::Trigger;
+use tokio_util::sync::CancellationToken;
+
+use super::host::Loan;
+use super::reach::may_reach;
+use crate::dml::routine_host::{CodeContext, RoutineHost, TriggerCall, TriggerRows};
+use crate::dml::write_state::WriteState;
+use crate::session::Session;
+
+impl RoutineHost for Session {
+    type Loan = Loan;
+
+    fn write_state(&self) -> &WriteState {
+        &self.code.running.writes
+    }
+
+    fn write_state_mut(&mut self) -> &mut WriteState {
+        &mut self.code.running.writes
+    }
+
+    fn code_context(&self) -> CodeContext<'_> {
+        let code = &self.code;
+        CodeContext {
+            may_fire: code.running.may_fire,
+            has_run_code: code.running.has_run_code,
+            expects_writes: code.host.expects_writes.load(Ordering::Relaxed),
+            is_nested: code.is_nested(),
+            is_by_node: code.level.node.is_some(),
+            pending: &code.level.pending,
+        }
+    }
+
+    fn open_shared_transaction(&mut self) {
+        self.share_transaction();
+    }
+
+    fn end_copy(&mut self, result: Result<u64, SqlError>) -> BoxFuture<'_, Result<u64, SqlError>> {
+        Box::pin(self.end_statement(result))
+    }
+
+    fn run_plan<'a>(
+        &'a mut self,
+        plan: Arc<dyn ExecutionPlan>,
+        changed: Option<TableId>,
+        cancel: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<RowStream, SqlError>> {
+        Box::pin(self.start_plan(plan, changed, cancel))
+    }
+
+    fn lend_transaction(&mut self) -> Option<Loan> {
+        self.lend(None)
+    }
+
+    fn reclaim_transaction(&mut self, loan: Loan) -> BoxFuture<'_, ()> {
+        Box::pin(self.take_back(Some(loan)))
+    }
+
+    fn fork(&mut self) -> Self {
+        self.split()
+    }
+
+    fn rejoin(&mut self, forked: Self) {
+        self.join(forked);
+    }
+
+    fn call_triggers<'a>(&'a mut self, call: TriggerCall<'a>) -> BoxFuture<'a, Result<TriggerRows, SqlError>> {
+        Box::pin(self.fire(call))
+    }
+
+    fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {
+        may_reach(trigger, table, catalog)
+    }
+}

@@ -1,0 +1,44 @@
+//! FOR UPDATE wherever a query can stand, and EXPLAIN of the parts of a statement.
+
+use crate::common::Node;
+
+const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE u (id int);
+    CREATE VIEW plain AS SELECT -id AS negated FROM t;
+    CREATE VIEW locking AS WITH k AS (SELECT 1 AS id) SELECT t.id FROM t JOIN k USING (id) FOR UPDATE;
+    CREATE VIEW above AS TABLE locking; ALTER TABLE t RENAME id TO key";
+
+#[tokio::test]
+async fn every_form_locks_its_rows_and_no_others() {
+    let node = Node::start();
+    let holder = node.connect().await;
+    let other = node.connect().await;
+    holder.run(SCHEMA).await;
+    for statement in [
+        "SELECT * FROM plain WHERE negated = -1 FOR UPDATE",
+        "SELECT * FROM (TABLE t) x WHERE key = 1 FOR SHARE",
+        "TABLE above",
+        "EXPLAIN ANALYZE TABLE above",
+        "INSERT INTO u TABLE above",
+        "DECLARE c CURSOR FOR TABLE above",
+        "DO $$ BEGIN PERFORM * FROM above; END $$",
+        "CREATE TEMP TABLE t AS SELECT * FROM t WHERE key = 1 FOR UPDATE",
+        "COPY (SELECT * FROM t WHERE key = 1 FOR UPDATE) TO STDOUT",
+    ] {
+        holder.run("BEGIN").await;
+        match statement.starts_with("COPY") {
+            true => drop(holder.client.copy_out(statement).await.unwrap()),
+            false => holder.run(statement).await,
+        }
+        assert_eq!(other.rows("SELECT * FROM t FOR UPDATE SKIP LOCKED").await, ["2"], "{statement}");
+        holder.run("ROLLBACK").await;
+    }
+    assert_eq!(other.rows("TABLE above").await, ["1"]);
+    assert_eq!(other.fail("BEGIN READ ONLY; TABLE above").await.0, "25006");
+
+    let moved = "WITH gone AS (DELETE FROM t WHERE key IN (TABLE above) RETURNING key) INSERT INTO u TABLE gone";
+    for (explain, count) in [("EXPLAIN", "0"), ("EXPLAIN ANALYZE", "1")] {
+        let plan = holder.rows(&format!("{explain} {moved}")).await.join("\n");
+        assert!(plan.starts_with("Insert on u") && plan.contains("Delete on t") && plan.contains("LockRows"), "{plan}");
+        assert_eq!(holder.one("SELECT count(*) FROM u").await, count);
+    }
+}
