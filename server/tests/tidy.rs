@@ -65,6 +65,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "planner/plpgsql",
+        &["pgtypes", "planner-base", "planner-binder", "planner-catalog", "planner-logical", "planner-syntax", "proto"],
+    ),
+    (
         "planner/session",
         &[
             "backup",
@@ -78,6 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-generic",
             "planner-logical",
             "planner-physical",
+            "planner-plpgsql",
             "planner-syntax",
             "proto",
             "store",

@@ -38,6 +38,8 @@ pub enum CatalogType {
     NameArray,
     /// The type of functions that return nothing.
     Void,
+    /// The name of a cursor.
+    Refcursor,
 }
 
 use CatalogType::{
@@ -57,7 +59,7 @@ const fn entry(catalog_type: CatalogType, name: &'static str, oid: u32, length: 
     Entry { catalog_type, name, oid, length }
 }
 
-const ENTRIES: [Entry; 22] = [
+const ENTRIES: [Entry; 23] = [
     entry(Oid, "oid", 26, 4),
     entry(Xid, "xid", 28, 4),
     entry(Cid, "cid", 29, 4),
@@ -80,6 +82,7 @@ const ENTRIES: [Entry; 22] = [
     entry(RegtypeArray, "regtype[]", 2211, -1),
     entry(CatalogType::NameArray, "name[]", 1003, -1),
     entry(Void, "void", 2278, 4),
+    entry(CatalogType::Refcursor, "refcursor", 1790, -1),
 ];
 
 impl CatalogType {
@@ -138,7 +141,7 @@ impl CatalogType {
     pub fn arrow(self) -> DataType {
         let list = |element: DataType| DataType::List(Arc::new(Field::new("item", element, true)));
         match self {
-            Name | Char | NodeTree | Void => DataType::Utf8,
+            Name | Char | NodeTree | Void | Self::Refcursor => DataType::Utf8,
             Int2Vector => list(DataType::Int16),
             Self::NameArray => list(DataType::Utf8),
             OidVector | OidArray | RegclassArray | RegtypeArray => list(DataType::UInt32),

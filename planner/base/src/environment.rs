@@ -1,5 +1,6 @@
 //! Session state that a statement's expressions can read. It is fixed when the statement starts.
 
+use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_pgtypes::Format;
@@ -33,6 +34,8 @@ pub struct Environment {
     pub format: Arc<Format>,
     pub transaction_us: i64,
     pub statement_us: i64,
+    /// The scope in which a routine runs the statement. Its trait belongs to the binder, so it is not named here.
+    pub variables: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Environment {

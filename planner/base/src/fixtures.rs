@@ -36,6 +36,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
         sequences: Arc::default(),
         transaction_us: now_us,
         statement_us: now_us + 1,
+        variables: None,
     })
 }
 

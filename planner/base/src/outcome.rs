@@ -28,6 +28,8 @@ pub struct OutputColumn {
     pub catalog_type: Option<CatalogType>,
     /// OID of the column's enum type or array of enums, whose values are stored as texts.
     pub enum_oid: Option<u32>,
+    /// Type of the records, or arrays of records, that the column has as strings for want of a composite type.
+    pub record_type: Option<SqlType>,
     /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
     /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.

@@ -192,6 +192,8 @@ pub struct Settings {
     told_for: Option<Values>,
     /// The state of `random()` after `setseed`, which no rollback undoes.
     pub random: Option<Random>,
+    /// Number of calls of `set_config`, after each of which routines compile their expressions again.
+    pub set_config_count: u64,
 }
 
 #[derive(Clone, Debug)]

@@ -9,8 +9,10 @@ mod literals;
 mod domains;
 mod type_names;
 mod names;
+mod variables;
 mod operators;
 mod calls;
+mod procedures;
 mod keyword_calls;
 mod conditions;
 mod choices;
@@ -49,11 +51,13 @@ use sqlparser::ast;
 
 pub use self::clause::Clause;
 use self::parts::StatementState;
+pub use self::procedures::BoundCall;
 use self::scope::Level;
 use crate::Result;
 use crate::catalog::Catalog;
 use crate::tree::{Query, Source};
 use crate::types::{Field, Type};
+use crate::variables::{StatementVariables, VariableParameter};
 
 /// A parameter such as `$1`.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,6 +83,8 @@ pub struct Parameters {
     pub all: Vec<Parameter>,
     /// Whether the statement may use further ones, as while it is described.
     pub may_grow: bool,
+    /// `None` unless the parameters are the variables of a routine.
+    pub variables: Option<StatementVariables>,
 }
 
 /// The use of a query's columns.
@@ -113,6 +119,8 @@ pub struct Binder<'a> {
     views: Views,
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
+    /// The variable that was bound last, if its expression does not tell all about it.
+    last_variable: Option<Box<(crate::tree::Expr, VariableParameter)>>,
     nesting: Nesting,
     /// `None` unless a statement that writes or locks rows is bound.
     statement: Option<StatementState<'a>>,
@@ -138,6 +146,7 @@ impl<'a> Binder<'a> {
             levels,
             views,
             is_in_function: false,
+            last_variable: None,
             nesting: Nesting::default(),
             statement: None,
         }

@@ -78,7 +78,7 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
         // These are held as texts, and clients get their parameters described as texts.
         (Type::Enum(_) | Catalog(CatalogType::Void), Type::Text) => Context::Implicit,
         (Type::Text | Type::Varchar, Type::Enum(_)) => Context::Assignment,
-        // Routines hold the rows of tables, such as NEW, as texts.
+        // Results have the rows of tables as texts.
         (Type::Text, Type::Record(row)) if row.name.is_some() && row.composite.is_none() => Context::Implicit,
         // The functions that return json now returned jsonb.
         (Type::Json, Type::Jsonb) => Context::Implicit,

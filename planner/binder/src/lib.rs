@@ -14,6 +14,7 @@ pub mod output;
 pub mod statement;
 pub mod table_columns;
 pub mod catalog;
+pub mod variables;
 mod overloads;
 pub mod binder;
 pub mod print;

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 use meridian_proto::zone::Zone;
 
 use crate::casts::{Context, common_type, is_allowed, is_implicit};
@@ -49,7 +51,7 @@ pub(crate) enum Casts {
 }
 
 pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, casts: Casts) -> Choice<'a> {
-    let given: Vec<&Type> = arguments.values.iter().map(|value| &value.of).collect();
+    let mut given: Vec<&Type> = arguments.values.iter().map(|value| &value.of).collect();
     let exact = functions.iter().find(|function| is_exact(function, arguments, &given));
     let tried = exact.map_or(functions, std::slice::from_ref);
     let instantiated = |function| {
@@ -62,6 +64,10 @@ pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, 
     }
     keep_best(&mut fitting, |of| !of.function.is_extension);
     keep_best(&mut fitting, |of| !of.mistakes_zone(arguments));
+    // The array after VARIADIC is compared by its elements.
+    if let Some(array) = given.last_mut().filter(|_| arguments.is_spread) {
+        *array = array.element().unwrap_or(array);
+    }
     keep_best(&mut fitting, |of| of.count(&given, |given, wanted| given == wanted));
     keep_best(&mut fitting, |of| {
         of.count(&given, |given, wanted| {
@@ -151,8 +157,25 @@ impl<'a> Candidate<'a> {
             let place = parameters.iter().position(|parameter| parameter.name.as_ref() == Some(name));
             places.push(place.filter(|place| !places.contains(place))?);
         }
+        // A name reaches the array of a routine only after VARIADIC, which in turn must mean that array.
+        let names_array = function.array_parameter().is_some_and(|array| places[positional..].contains(&array));
+        let is_misplaced = if arguments.is_spread { places.last() != variadic.as_ref() } else { names_array };
+        if is_misplaced {
+            return None;
+        }
         let is_served = |(place, absent): (usize, Absent)| absent != Absent::Refused || places.contains(&place);
         parameters.iter().map(|of| of.absent).enumerate().all(is_served).then_some(Self { function, places })
+    }
+
+    /// Refuses the call of a user's routine in which only literals stand for `anyelement` and its family.
+    pub(crate) fn check_determined(&self, arguments: &Arguments) -> Result<(), SqlError> {
+        let is_element = |at: &usize| self.pattern(*at).family() == Some(Pattern::Element);
+        let mut types = (0..self.places.len()).filter(is_element).map(|at| &arguments.values[at].of).peekable();
+        if self.function.schema.is_some() && types.peek().is_some() && types.all(|given| *given == Type::Unknown) {
+            let message = "could not determine polymorphic type because input has type unknown";
+            return Err(SqlError::new(DATATYPE_MISMATCH, message));
+        }
+        Ok(())
     }
 
     fn pattern(&self, at: usize) -> &'a Pattern {
@@ -207,8 +230,14 @@ impl<'a> Candidate<'a> {
             return None;
         }
         let is_spread = |at: usize| arguments.is_spread && at + 1 == arguments.values.len();
-        let given = || arguments.values.iter().enumerate().map(|(at, value)| (self.pattern(at), &value.of));
-        let element = element_type(given(), casts)?;
+        let is_routine = self.function.schema.is_some();
+        let pattern_at = |at: usize| match self.pattern(at) {
+            Pattern::Element if is_spread(at) => &Pattern::Array,
+            Pattern::Compatible if is_spread(at) => &Pattern::CompatibleArray,
+            other => other,
+        };
+        let given = || arguments.values.iter().enumerate().map(|(at, value)| (pattern_at(at), &value.of));
+        let element = element_type(given(), if is_routine { Casts::Strict } else { casts })?;
         let compatible = compatible_type(given())?;
         let record = || common_type(given().filter(|(pattern, _)| **pattern == Pattern::Record).map(|(_, of)| of)).ok();
         let mut types = Vec::with_capacity(arguments.values.len());
@@ -218,22 +247,24 @@ impl<'a> Candidate<'a> {
                 Pattern::Exact(wanted) => wanted.clone(),
                 Pattern::Any if is_spread(at) => of.element().map(|_| of.clone())?,
                 Pattern::Any => of.clone(),
-                Pattern::NonArray if of.element().is_some() => return None,
+                Pattern::NonArray | Pattern::CompatibleNonArray if of.element().is_some() => return None,
                 Pattern::Enum if !matches!(element, Type::Enum(_)) => return None,
                 Pattern::Element | Pattern::NonArray | Pattern::Enum => element.clone(),
                 Pattern::Array if element == Type::Unknown => {
                     let is_null = casts == Casts::Lenient && arguments.values[at].is_null();
-                    is_null.then(|| Type::Text.array())?
+                    (is_null || is_routine).then(|| Type::Text.array())?
                 }
                 Pattern::Array => element.clone().array(),
-                Pattern::Compatible => compatible.clone(),
+                Pattern::Compatible | Pattern::CompatibleNonArray => compatible.clone(),
                 Pattern::CompatibleArray => compatible.clone().array(),
                 Pattern::Record if *of == Type::Unknown && !self.function.is_operator() => Type::record(Vec::new()),
                 Pattern::Record if !self.function.is_operator() => matches!(of, Type::Record(_)).then(|| of.clone())?,
                 Pattern::Record => record().filter(|common| matches!(common, Type::Record(_)))?,
                 Pattern::Object if of.is_oid() || of.is_integer() => of.clone(),
                 Pattern::Object | Pattern::Zone => Type::Text,
-                Pattern::Widest | Pattern::Innermost | Pattern::Numbered | Pattern::Derived => return None,
+                Pattern::Widest | Pattern::Innermost | Pattern::Numbered | Pattern::Derived | Pattern::Row(_) => {
+                    return None;
+                }
             };
             if !converts(of, &wanted) {
                 return None;
@@ -241,20 +272,30 @@ impl<'a> Candidate<'a> {
             types.push(if wanted == Type::Unknown && *pattern != Pattern::Any { Type::Text } else { wanted });
         }
         let element = if element == Type::Unknown { Type::Text } else { element };
-        let result = match &self.function.result {
-            Pattern::Exact(result) => result.clone(),
-            Pattern::Element | Pattern::NonArray | Pattern::Enum => element,
-            Pattern::Array => element.array(),
-            Pattern::Compatible => compatible,
-            Pattern::CompatibleArray => compatible.array(),
-            Pattern::Widest => common_type(&types).ok()?,
-            Pattern::Innermost => element.innermost().clone(),
-            Pattern::Numbered => Type::record(vec![Field::new("x", element), Field::new("n", Type::Int4)]),
-            Pattern::Record => Type::record(Vec::new()),
-            Pattern::Any | Pattern::Object | Pattern::Zone | Pattern::Derived => Type::Unknown,
-        };
+        let result = result_type(&self.function.result, element, compatible, &types)?;
         Some(Instance { arguments: types, result })
     }
+}
+
+fn result_type(pattern: &Pattern, element: Type, compatible: Type, arguments: &[Type]) -> Option<Type> {
+    Some(match pattern {
+        Pattern::Exact(result) => result.clone(),
+        Pattern::Element | Pattern::NonArray | Pattern::Enum => element,
+        Pattern::Array => element.array(),
+        Pattern::Compatible | Pattern::CompatibleNonArray => compatible,
+        Pattern::CompatibleArray => compatible.array(),
+        Pattern::Widest => common_type(arguments).ok()?,
+        Pattern::Innermost => element.innermost().clone(),
+        Pattern::Numbered => Type::record(vec![Field::new("x", element), Field::new("n", Type::Int4)]),
+        Pattern::Record => Type::record(Vec::new()),
+        Pattern::Any | Pattern::Object | Pattern::Zone | Pattern::Derived => Type::Unknown,
+        Pattern::Row(fields) => {
+            let field = |(name, pattern): &(String, Pattern)| {
+                Some(Field::new(name, result_type(pattern, element.clone(), compatible.clone(), arguments)?))
+            };
+            Type::record(fields.iter().map(field).collect::<Option<_>>()?)
+        }
+    })
 }
 
 /// The one type of `anyelement` and of the elements of `anyarray`.
@@ -281,7 +322,7 @@ fn compatible_type<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>) -> 
     let mut known = Vec::new();
     for (pattern, of) in given.filter(|(_, of)| **of != Type::Unknown) {
         match pattern {
-            Pattern::Compatible => known.push(of),
+            Pattern::Compatible | Pattern::CompatibleNonArray => known.push(of),
             Pattern::CompatibleArray => known.push(of.element()?),
             _ => {}
         }

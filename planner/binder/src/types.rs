@@ -10,6 +10,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{About, SqlError};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
@@ -359,6 +360,41 @@ impl Type {
         }
     }
 
+    /// The type of the values that routines hold for this type. Enums and OIDs are strings there.
+    #[must_use]
+    pub fn held_by_routines(&self) -> Self {
+        match self {
+            Self::Catalog(CatalogType::Void) => self.clone(),
+            Self::Catalog(_) | Self::Enum(_) => Self::Text,
+            Self::Array(element) => element.held_by_routines().array(),
+            Self::Record(record) => Self::record(
+                record.fields.iter().map(|field| Field { of: field.of.held_by_routines(), ..field.clone() }).collect(),
+            ),
+            other => other.clone(),
+        }
+    }
+
+    /// The stored form of [`Self::held_by_routines`], and the name of the type that its strings stand for.
+    #[must_use]
+    pub fn in_routines(&self, typmod: Option<Typmod>) -> (SqlType, Option<String>) {
+        match self {
+            Self::Catalog(CatalogType::Void | CatalogType::Name | CatalogType::Char | CatalogType::NodeTree) => {
+                (SqlType::Text, None)
+            }
+            Self::Catalog(own) => (SqlType::Text, Some(own.name().to_owned())),
+            Self::Enum(own) => (SqlType::Text, Some(qualified(&own.namespace, &own.name))),
+            Self::Array(element) => {
+                let (element, name) = element.in_routines(typmod);
+                (SqlType::Array(Box::new(element)), name.map(|name| name + "[]"))
+            }
+            Self::Record(record) if record.composite.is_none() => {
+                let fields = record.fields.iter().map(|field| (field.name.clone(), field.of.in_routines(field.typmod)));
+                (anonymous_record(fields), None)
+            }
+            other => (other.sql_type(typmod), None),
+        }
+    }
+
     /// The type of the catalogs that this type is, also as an array.
     #[must_use]
     pub fn catalog_type(&self) -> Option<CatalogType> {
@@ -389,6 +425,19 @@ impl Type {
             (_, None) => self.to_string(),
         }
     }
+}
+
+/// A record type without a name, whose fields have types of [`Type::in_routines`].
+pub fn anonymous_record(fields: impl Iterator<Item = (String, (SqlType, Option<String>))>) -> SqlType {
+    let fields =
+        fields.map(|(name, (sql_type, path))| RecordField { name, oid: sql_type.oid(), sql_type, path, typmod: None });
+    SqlType::Record(Arc::new(RecordType {
+        oid: 0,
+        namespace: String::new(),
+        name: String::new(),
+        shown: "record".to_owned(),
+        fields: fields.collect(),
+    }))
 }
 
 /// The Arrow type of records with these fields. Names stay with the [`Type`].

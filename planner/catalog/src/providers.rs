@@ -7,7 +7,8 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_logical::relations::{Facts, Relations};
@@ -115,13 +116,8 @@ impl Relations for StatementCatalog {
         Ok(callees.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 
-    fn routine(
-        &self,
-        routine: &Handle,
-        places: &[usize],
-        environment: &Arc<Environment>,
-    ) -> Result<Arc<ScalarUDF>, SqlError> {
-        kernel_of(routine, places, self, environment)
+    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+        kernel_of(call, self, environment)
     }
 
     fn objects(&self) -> Arc<dyn Objects> {

@@ -17,7 +17,8 @@ use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::identifiers::Objects;
@@ -109,7 +110,7 @@ impl Relations for GenericCatalog<'_> {
         Err(no_routines())
     }
 
-    fn routine(&self, _: &Handle, _: &[usize], _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+    fn routine(&self, _: &Call, _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
         Err(no_routines())
     }
 

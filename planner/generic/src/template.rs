@@ -19,7 +19,7 @@ use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::{Planning, variables_of};
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
@@ -232,13 +232,13 @@ enum Attempt {
 
 fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
     let mut tree = tree.clone();
-    let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, held)
+    let variables = variables_of(asked.environment, asked.parameters);
+    let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, variables, held)
         .ok_or_else(|| not_kept("constants that are not found again"))?;
-    let shape = Shape {
+    let mut shape = Shape {
         constants: generic.generic_constants().collect(),
         parameters: generic.generic_parameters().iter().copied().collect(),
     };
-    check_clock_words(asked, &shape)?;
     let catalog = GenericCatalog::new(asked.catalog);
     let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
     let planned = match &tree {
@@ -252,6 +252,12 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
         return Ok(Attempt::Unfit(generic_plan.unfit));
     }
     let planned = planned?;
+    // The value of a variable that the plan does not read is no part of its key.
+    if let Some(inlined) = planning.inlined_variables() {
+        let is_generic = |index: &usize| !inlined.contains(index) && !asked.parameters[*index].is_null();
+        shape.parameters = (0..asked.parameters.len()).filter(is_generic).collect();
+    }
+    check_clock_words(asked, &shape)?;
     check_times(&planned.plan)?;
     // Such a change must spare the rows that equal those which it has picked.
     if asked.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {

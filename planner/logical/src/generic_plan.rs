@@ -22,7 +22,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::without_type;
 use meridian_planner_binder::binder::Parameter;
 use meridian_planner_binder::types::Type;
+use meridian_planner_binder::variables::{ScopedVariable, StatementVariables};
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::routines::names::written_name;
+use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::WalkMut;
@@ -142,6 +145,7 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
 /// A query whose constants and parameters are being turned into plan parameters.
 pub struct GenericPlanBuilder<'a> {
     parameters: &'a [ScalarValue],
+    pub(crate) variables: Option<StatementVariables>,
     constants: Vec<Lifted>,
     /// Indexes of the client's parameters that stay without a value in the plan.
     generic_parameters: Vec<usize>,
@@ -176,18 +180,25 @@ impl<'a> GenericPlanBuilder<'a> {
         query: &mut (impl ast::Visit + ast::VisitMut),
         fingerprint: &Fingerprint,
         parameters: &'a [ScalarValue],
+        variables: Option<StatementVariables>,
         held: &BTreeSet<usize>,
     ) -> Option<Self> {
         let all_uses = parameter_uses(query);
         if all_uses.keys().any(|number| *number > parameters.len()) {
             return None;
         }
-        let mut lift =
-            Lift { fingerprint, held, first: parameters.len() + 1, lifted: Vec::new(), uses: BTreeMap::new() };
+        let mut lift = Lift {
+            fingerprint,
+            held,
+            first: parameters.len() + 1,
+            lifted: Vec::new(),
+            uses: BTreeMap::new(),
+            variables,
+        };
         if query.walk_mut(&mut lift).is_break() {
             return None;
         }
-        let Lift { lifted, uses, .. } = lift;
+        let Lift { lifted, uses, mut variables, .. } = lift;
         // A client's parameter is generic only if all its uses are such operands. A NULL is part of the
         // plan, since comparisons with NULL are never true.
         let is_generic = |index: &usize| {
@@ -197,9 +208,16 @@ impl<'a> GenericPlanBuilder<'a> {
             let is_plain = !value.is_null() && value.data_type() != UNLIMITED && without_type(value).is_none();
             compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
-        let generic_parameters = (0..parameters.len()).filter(is_generic).collect();
+        let generic_parameters = match &mut variables {
+            Some(variables) => {
+                variables.generic_parameters.retain(|index| !parameters[*index].is_null());
+                variables.generic_parameters.clone()
+            }
+            None => (0..parameters.len()).filter(is_generic).collect(),
+        };
         Some(Self {
             parameters,
+            variables,
             constants: lifted,
             generic_parameters,
             clocks: Mutex::default(),
@@ -210,7 +228,9 @@ impl<'a> GenericPlanBuilder<'a> {
     /// The placeholders in the tree: first the client's parameters, then the replaced constants.
     pub(crate) fn parameters(&self) -> Vec<Parameter> {
         let given = |(index, value): (usize, &ScalarValue)| match value {
-            _ if !self.generic_parameters.contains(&index) => Parameter::Value(value.clone()),
+            _ if self.variables.is_some() || !self.generic_parameters.contains(&index) => {
+                Parameter::Value(value.clone())
+            }
             ScalarValue::Utf8(_) => Parameter::Open,
             _ => Parameter::Typed(Type::of_arrow(&value.data_type())),
         };
@@ -332,6 +352,7 @@ struct Lift<'a> {
     lifted: Vec<Lifted>,
     /// Number of comparisons with columns for each parameter.
     uses: BTreeMap<usize, usize>,
+    variables: Option<StatementVariables>,
 }
 
 impl VisitorMut for Lift<'_> {
@@ -399,19 +420,20 @@ impl Lift<'_> {
                 self.condition(right)
             }
             ast::Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => {
-                if is_column(left) {
+                if self.is_column(left) {
+                    self.note_variable(left);
                     self.operand(right)
-                } else if is_column(right) {
+                } else if self.is_column(right) {
                     self.operand(left)
                 } else {
                     ControlFlow::Continue(())
                 }
             }
-            ast::Expr::Between { expr, low, high, .. } if is_column(expr) => {
+            ast::Expr::Between { expr, low, high, .. } if self.is_column(expr) => {
                 self.operand(low)?;
                 self.operand(high)
             }
-            ast::Expr::InList { expr, list, .. } if is_column(expr) => {
+            ast::Expr::InList { expr, list, .. } if self.is_column(expr) => {
                 // In a list that also has values of other types, a text is read as the common type of all. So it stays
                 // a constant.
                 let alike = list.iter().all(is_text) || !list.iter().any(is_text);
@@ -421,11 +443,48 @@ impl Lift<'_> {
         }
     }
 
+    /// Whether an operand is a column, or a call or a cast of one. A plan may turn its comparison into one of the column.
+    fn is_column(&self, expr: &ast::Expr) -> bool {
+        let has_column = |argument: &ast::FunctionArg| match argument {
+            ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => self.is_column(argument),
+            _ => false,
+        };
+        match expr {
+            ast::Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) => {
+                list.args.iter().any(has_column)
+            }
+            ast::Expr::Cast { expr: inner, .. }
+            | ast::Expr::Extract { expr: inner, .. }
+            | ast::Expr::AtTimeZone { timestamp: inner, .. } => self.is_column(inner),
+            ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => {
+                self.variables.as_ref().is_none_or(|variables| {
+                    let is_variable =
+                        written_name(expr).is_some_and(|name| matches!(variables.scope.find(&name.parts), Some(Ok(_))));
+                    !is_variable || variables.scope.on_conflict() == OnConflict::Column
+                })
+            }
+            ast::Expr::Nested(inner) => self.is_column(inner),
+            _ => false,
+        }
+    }
+
+    /// Notes that an operand becomes a plan parameter if the binder takes it for a variable.
+    fn note_variable(&mut self, operand: &ast::Expr) {
+        if let Some(variables) = &mut self.variables
+            && let Some(name) = written_name(operand)
+            && let Some(Ok(ScopedVariable::Value(parameter))) = variables.scope.find(&name.parts)
+            && text_reading(&parameter.declared.of).is_some_and(|reading| reading != Reading::Typed(SqlType::Bool))
+        {
+            variables.generic_parameters.push(parameter.index);
+            variables.generic_places.push(name.place);
+        }
+    }
+
     /// Lifts the new value of a column, or the amount by which it changes.
     fn assigned(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
         match expr {
             ast::Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right }
-                if is_column(left) =>
+                if self.is_column(left) =>
             {
                 self.operand(right)
             }
@@ -434,6 +493,7 @@ impl Lift<'_> {
     }
 
     fn operand(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        self.note_variable(expr);
         match expr {
             ast::Expr::Nested(inner) => return self.operand(inner),
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } if is_number(inner) => {
@@ -472,25 +532,6 @@ impl Lift<'_> {
     }
 }
 
-/// Whether an operand is a column, or a call or a cast of one. A plan may turn its comparison into one of the column.
-fn is_column(expr: &ast::Expr) -> bool {
-    let has_column = |argument: &ast::FunctionArg| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => is_column(argument),
-        _ => false,
-    };
-    match expr {
-        ast::Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) => {
-            list.args.iter().any(has_column)
-        }
-        ast::Expr::Cast { expr: inner, .. }
-        | ast::Expr::Extract { expr: inner, .. }
-        | ast::Expr::AtTimeZone { timestamp: inner, .. } => is_column(inner),
-        ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => true,
-        ast::Expr::Nested(inner) => is_column(inner),
-        _ => false,
-    }
-}
-
 fn is_text(expr: &ast::Expr) -> bool {
     match expr {
         ast::Expr::Nested(inner) => is_text(inner),
@@ -503,7 +544,7 @@ fn is_number(expr: &ast::Expr) -> bool {
     matches!(expr, ast::Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
 }
 
-/// The constant in an operand, and the type that it is cast to, if any. Routines cast the values of their variables.
+/// The constant in an operand, and the type that it is cast to, if any.
 fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
     use SqlType::{Date, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid};
     let plain_type = |data_type: &ast::DataType| {
@@ -549,7 +590,7 @@ mod tests {
         let fingerprint = Fingerprint::of(text).unwrap();
         let mut query = (*parse_query_text(text).unwrap()).clone();
         let parameters = [ScalarValue::Int32(Some(1)), ScalarValue::Int32(None)];
-        let generic = GenericPlanBuilder::lift(&mut query, &fingerprint, &parameters, &BTreeSet::new()).unwrap();
+        let generic = GenericPlanBuilder::lift(&mut query, &fingerprint, &parameters, None, &BTreeSet::new()).unwrap();
         (query.to_string(), generic.generic_parameters().to_vec())
     }
 

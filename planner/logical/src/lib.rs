@@ -18,6 +18,7 @@ mod lower;
 mod names;
 pub mod plan;
 mod writes;
+mod routines;
 pub mod assigned;
 mod stored;
 pub mod bucketed;

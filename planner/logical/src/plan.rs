@@ -1,5 +1,6 @@
 //! Plans a statement's queries and expressions: binds them, lowers them, and runs the rules in order.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -19,6 +20,7 @@ use meridian_planner_binder::registry::{self, Implementation};
 use meridian_planner_binder::tree::{Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
+use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::schema::Column;
@@ -94,7 +96,19 @@ impl<'a> Planning<'a> {
 
     #[must_use]
     pub fn with_parameters(self, values: &[ScalarValue]) -> Self {
-        self.with(values.iter().cloned().map(Parameter::Value).collect(), false)
+        let variables = variables_of(&self.environment, values);
+        self.with(values.iter().cloned().map(Parameter::Value).collect(), false).with_variables(variables)
+    }
+
+    #[must_use]
+    pub fn with_variables(mut self, variables: Option<StatementVariables>) -> Self {
+        self.parameters.get_mut().unwrap_or_else(PoisonError::into_inner).variables = variables;
+        self
+    }
+
+    /// The parameters of the variables whose values have become a part of the plan; `None` outside of routines.
+    pub fn inlined_variables(&self) -> Option<BTreeSet<usize>> {
+        Some(self.parameters.lock().unwrap_or_else(PoisonError::into_inner).variables.as_ref()?.inlined.clone())
     }
 
     /// For a statement that is only described. A parameter that is declared a text is as open as its value will be.
@@ -107,11 +121,18 @@ impl<'a> Planning<'a> {
     /// For a plan that is to be cached.
     #[must_use]
     pub fn with_plan_parameters(self, generic: &'a GenericPlanBuilder<'a>) -> Self {
-        Self { generic: Some(generic), ..self.with(generic.parameters(), false) }
+        Self {
+            generic: Some(generic),
+            ..self.with(generic.parameters(), false).with_variables(generic.variables.clone())
+        }
     }
 
     fn with(self, all: Vec<Parameter>, is_described: bool) -> Self {
-        Self { parameters: Mutex::new(Parameters { all, may_grow: is_described }), is_described, ..self }
+        Self {
+            parameters: Mutex::new(Parameters { all, may_grow: is_described, variables: None }),
+            is_described,
+            ..self
+        }
     }
 
     pub fn environment(&self) -> &Arc<Environment> {
@@ -259,6 +280,12 @@ impl<'a> Planning<'a> {
     pub fn folded(&self, expr: Expr) -> Result<Option<ScalarValue>, SqlError> {
         Ok(simplified(self.base, expr, &Arc::new(DFSchema::empty()))?.as_literal().cloned())
     }
+}
+
+/// The variables of a routine's statement. The queries that a session makes for itself meanwhile have no parameters.
+pub fn variables_of(environment: &Environment, parameters: &[ScalarValue]) -> Option<StatementVariables> {
+    let scope = environment.variables.as_ref()?.downcast_ref::<Arc<dyn VariableScope>>()?;
+    (!parameters.is_empty()).then(|| StatementVariables::new(Arc::clone(scope), parameters.len()))
 }
 
 /// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY. With an ORDER BY,

@@ -6,7 +6,8 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
@@ -41,13 +42,8 @@ pub trait Relations: Send + Sync {
     /// The routines of this name that users have created.
     fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError>;
 
-    /// The kernel that calls one of [`Self::user_functions`] with arguments for the parameters at `places`.
-    fn routine(
-        &self,
-        routine: &Handle,
-        places: &[usize],
-        environment: &Arc<Environment>,
-    ) -> Result<Arc<ScalarUDF>, SqlError>;
+    /// The kernel for a call of one of [`Self::user_functions`].
+    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError>;
 
     /// The objects by whose names `regclass` and similar types are read and written.
     fn objects(&self) -> Arc<dyn Objects>;

@@ -1,5 +1,6 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
+use crate::routines::{RoutineExecutor, describe_code};
 use crate::stream::cancellable;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
@@ -62,7 +63,7 @@ impl Session {
                 Some((refresh, batches)) => Box::pin(self.refresh_in_batches(refresh, batches, cancel)).await,
                 None => self.call(query, parameters, cancel).await,
             },
-            Statement::Code(code) => self.run_code(code, parameters).await,
+            Statement::Code(code) => RoutineExecutor::new(self).run(code, parameters).await,
             Statement::Begin { modes, start } => Box::pin(self.begin(modes, *start, cancel)).await,
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
             Statement::Rollback { chain } => self.end(false, *chain).await,
@@ -202,7 +203,7 @@ impl Session {
                 (self.describe_query(arguments.as_ref().unwrap_or(query), known).await?.0, None)
             }
             Statement::Code(code) => {
-                self.describing(|session, catalog| session.describe_code(catalog, code, known)).await?
+                self.describing(|session, catalog| describe_code(session, catalog, code, known)).await?
             }
             Statement::LockingQuery(_)
             | Statement::Insert(_)

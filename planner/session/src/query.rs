@@ -72,6 +72,7 @@ impl Session {
             format,
             transaction_us,
             statement_us,
+            variables: self.code.variables(),
         })
     }
 

@@ -3,13 +3,9 @@
 //!
 //! Modules in order; each uses only those above it.
 
-mod frame;
 mod state;
+mod executor;
 mod host;
-mod evaluate;
-mod perform;
-mod raise;
-mod interpret;
 mod distributed;
 mod invoke;
 mod reach;
@@ -20,5 +16,7 @@ mod define;
 mod define_trigger;
 
 pub(crate) use self::dependents::qualify_calls;
+pub(crate) use self::executor::RoutineExecutor;
+pub(crate) use self::invoke::describe_code;
 pub(crate) use self::state::Code;
 pub(crate) use self::triggers::{CheckerCode, Write};

@@ -125,8 +125,9 @@ impl Session {
         database: String,
         settings: Arc<Mutex<Settings>>,
     ) -> Self {
+        let cursors = Cursors::default();
         Self {
-            code: Code::new(&gateway),
+            code: Code::new(&gateway, &cursors),
             gateway,
             _shared: None,
             user,
@@ -142,7 +143,7 @@ impl Session {
             temporary: None,
             is_abandoned: false,
 
-            cursors: Cursors::default(),
+            cursors,
             watched: Watched::default(),
             privileged_reads: Arc::default(),
             ticket: 0,
@@ -385,6 +386,7 @@ impl Session {
     pub fn rest(&mut self) {
         self.settings().end_autocommit(true);
         self.log_duration();
+        self.cursors.end_request(self.transaction.is_some());
         let open = self.transaction.as_ref().filter(|open| open.is_block());
         if let Some(present) = &self.present {
             present.rest(

@@ -107,7 +107,7 @@ async fn end_unless_asked(turn: Weak<Turn>) {
     }
 }
 
-fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStream {
+pub(crate) fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStream {
     Box::pin(stream::unfold(Some((rows, cancel)), |state| async move {
         let (mut rows, cancel) = state?;
         let next = tokio::select! {
@@ -158,6 +158,20 @@ pub(crate) async fn collect(
     let all = concat_batches(schema, &batches)?;
     reserve(bytes)?;
     Ok((all, memory))
+}
+
+/// Cancels `stop` if `cancel` is canceled before the work ends.
+pub(crate) async fn forwarding<T>(
+    cancel: &CancellationToken,
+    stop: &CancellationToken,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        result = &mut work => return result,
+        () = cancel.cancelled() => stop.cancel(),
+    }
+    work.await
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ const NUMBER: u8 = 2;
 /// First character of the shape of a write.
 const WRITE: u8 = 3;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Fingerprint {
     text: Box<str>,
     shape: Box<str>,
@@ -54,6 +54,11 @@ impl Fingerprint {
         scanner.run()?;
         let Scanner { end, shape, constants, is_accepted, .. } = scanner;
         is_accepted.then(|| Self { text: text[..end].into(), shape: shape.into(), constants })
+    }
+
+    /// The fingerprint of the same text within a routine. No text has the shape, since it contains a NUL.
+    pub(crate) fn in_scope(&self, key: &str) -> Self {
+        Self { shape: format!("{}\0{key}", self.shape).into(), ..self.clone() }
     }
 
     pub fn text(&self) -> &str {

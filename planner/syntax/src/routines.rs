@@ -4,6 +4,7 @@
 
 mod reading;
 mod conditions;
+pub mod names;
 pub mod program;
 pub mod plpgsql;
 pub mod routine;
@@ -11,7 +12,7 @@ pub mod trigger;
 pub mod calls;
 pub mod reach;
 pub mod statement;
-pub mod template;
+mod scoped;
 
 pub use self::conditions::sqlstate_of;
 pub use self::reading::{literal, qualified};

@@ -23,7 +23,7 @@ pub const VARIADIC: &str = "meridian.variadic";
 pub const USING_ALIAS: &str = "meridian.alias";
 
 /// The field that stands for the star in `(record).*`. No client can write this name without quotes.
-const ALL_FIELDS: &str = "*";
+pub(crate) const ALL_FIELDS: &str = "*";
 
 /// The column of an assignment that only carries the subscripts of the next one.
 pub(crate) const SUBSCRIPTED: &str = "meridian.subscripted";
@@ -98,8 +98,22 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             [Keyword::TRIM, ..] if is(&tokens, at + 1, &Token::LParen) => trim_to_call(&mut tokens, at),
             [_, Keyword::VARIADIC, _] if matches!(tokens[at].token, Token::LParen | Token::Comma) => {
                 let span = tokens[at + 1].span;
-                let named = [Token::make_word(VARIADIC, Some('"')), Token::RArrow];
+                // The name of a named argument follows the mark.
+                let mut mark = VARIADIC.to_owned();
+                if (is(&tokens, at + 3, &Token::RArrow) || is(&tokens, at + 3, &Token::Assignment))
+                    && let Token::Word(name) = &tokens[at + 2].token
+                {
+                    mark += &crate::name::identifier(&name.to_ident(span));
+                    tokens.drain(at + 2..at + 4);
+                }
+                let named = [Token::make_word(&mark, Some('"')), Token::RArrow];
                 tokens.splice(at + 1..at + 2, named.map(|token| TokenWithSpan::new(token, span)));
+            }
+            // sqlparser reads the fields of a parameter only after parentheses.
+            _ if matches!(tokens[at].token, Token::Placeholder(_)) && is(&tokens, at + 1, &Token::Period) => {
+                let span = tokens[at].span;
+                tokens.insert(at + 1, TokenWithSpan::new(Token::RParen, span));
+                tokens.insert(at, TokenWithSpan::new(Token::LParen, span));
             }
             _ if let Some(star) = star_of_fields(&tokens[at..]) => {
                 tokens[at + star].token = Token::make_word(ALL_FIELDS, None);
@@ -174,7 +188,8 @@ impl VisitorMut for Wildcards {
 
 /// The place of the star in `).*` or `).field.*`.
 fn star_of_fields(tokens: &[TokenWithSpan]) -> Option<usize> {
-    let mut steps = tokens.get(1..).filter(|_| is(tokens, 0, &Token::RParen))?.chunks_exact(2).enumerate();
+    let ends_record = matches!(tokens.first()?.token, Token::RParen | Token::Placeholder(_));
+    let mut steps = tokens.get(1..).filter(|_| ends_record)?.chunks_exact(2).enumerate();
     let (at, last) =
         steps.find(|(_, step)| step[0].token != Token::Period || !matches!(step[1].token, Token::Word(_)))?;
     (last[0].token == Token::Period && last[1].token == Token::Mul).then_some(2 * at + 2)

@@ -222,6 +222,11 @@ impl Query {
         Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
     }
 
+    pub(crate) fn in_scope(&self, key: &str) -> Self {
+        let fingerprint = self.fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
+        Self { fingerprint, tree: Arc::clone(&self.tree) }
+    }
+
     /// The syntax tree, if the text was parsed already.
     pub fn parsed(&self) -> Option<&Arc<ast::Query>> {
         self.tree.get()

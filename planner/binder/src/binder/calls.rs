@@ -27,16 +27,21 @@ use crate::types::{Field, Type};
 impl Binder<'_> {
     pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<Arguments> {
         let mut arguments = Arguments::default();
+        self.last_variable = None;
         for argument in written {
             let (name, value) = match named(argument) {
                 (name, Ok(value)) => (name, self.expr(value)?),
-                (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => {
-                    (name, self.item_named(table).map(|found| self.whole_row(found))?)
-                }
+                (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => (name, self.starred_row(table)?),
                 _ => return Err(syntax("syntax error at or near \"*\"")),
             };
             match name {
-                Some(name) if name == VARIADIC => arguments.is_spread = true,
+                Some(name) if name == VARIADIC && !arguments.names.is_empty() => {
+                    return Err(syntax("positional argument cannot follow named argument").at(value.place));
+                }
+                Some(name) if let Some(name) = name.strip_prefix(VARIADIC) => {
+                    arguments.is_spread = true;
+                    arguments.names.extend((!name.is_empty()).then(|| name.to_owned()));
+                }
                 Some(name) if arguments.names.contains(&name) => {
                     return Err(syntax(format!("argument name \"{name}\" used more than once")).at(value.place));
                 }
@@ -103,6 +108,11 @@ impl Binder<'_> {
         if let Some(cast) = self.cast_by_call(name, &arguments)? {
             return Ok(cast);
         }
+        if let Some(strings) = self.with_records_as_text(&arguments)?
+            && let Ok(call) = self.resolve(name, may_be_built_in, strings)
+        {
+            return Ok(call);
+        }
         Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
     }
 
@@ -122,10 +132,7 @@ impl Binder<'_> {
     fn procedure(&mut self, name: &str, arguments: Arguments) -> Result<Expr> {
         let all = registry::procedures(name);
         let Choice::One(candidate, instance) = choose(all, &arguments, Casts::Lenient) else {
-            let mut error = no_function(&Name { schema: None, name: name.to_owned() }, &arguments, false, false);
-            error.message = error.message.replacen("function", "procedure", 1);
-            error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
-            return Err(error);
+            return Err(no_procedure(&Name { schema: None, name: name.to_owned() }, &arguments, false));
         };
         self.apply(&candidate, instance, arguments)
     }
@@ -182,6 +189,7 @@ impl Binder<'_> {
     /// Builds the call of a chosen overload.
     pub(super) fn apply(&mut self, candidate: &Candidate<'_>, instance: Instance, given: Arguments) -> Result<Expr> {
         let function = Arc::clone(candidate.function);
+        candidate.check_determined(&given)?;
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
             let value = match (&value.node, wanted) {
@@ -192,7 +200,13 @@ impl Binder<'_> {
             };
             placed.push((*place, value));
         }
-        if given.is_spread
+        if let Some(place) = function.array_parameter() {
+            if !given.is_spread && placed.len() > place && placed[place].0 == place {
+                let elements: Vec<Expr> = placed.drain(place..).map(|(_, element)| element).collect();
+                let array = elements[0].of.clone().array();
+                placed.push((place, Expr::new(Node::Array(elements), array)));
+            }
+        } else if given.is_spread
             && let Some((place, array)) = placed.pop()
         {
             placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
@@ -347,6 +361,13 @@ fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknow
     }
     SqlError::new(AMBIGUOUS_FUNCTION, format!("function {name}({types}) is not unique"))
         .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
+}
+
+pub(super) fn no_procedure(name: &Name, arguments: &Arguments, is_ambiguous: bool) -> SqlError {
+    let mut error = no_function(name, arguments, is_ambiguous, false);
+    error.message = error.message.replacen("function", "procedure", 1);
+    error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
+    error
 }
 
 fn is_a_procedure(name: &str, arguments: &[Expr]) -> SqlError {

@@ -29,6 +29,7 @@ pub enum Clause {
     Transform,
     CopyCondition,
     Argument,
+    CallArgument,
 }
 
 impl Clause {
@@ -59,6 +60,7 @@ impl Clause {
             Self::Transform => "transform expressions",
             Self::CopyCondition => "COPY FROM WHERE conditions",
             Self::Argument => "EXECUTE parameters",
+            Self::CallArgument => "CALL arguments",
         }
     }
 

@@ -3,6 +3,7 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::routines::names::is_star;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, AccessExpr, Subscript};
 
@@ -50,6 +51,11 @@ impl Binder<'_> {
     pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<Expr>> {
         match item {
             ast::Expr::QualifiedWildcard(name, _) => self.fields_of_star(name),
+            ast::Expr::CompoundFieldAccess { root: _, access_chain } if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(last))) if is_star(last)) =>
+            {
+                let record = self.expr(item)?;
+                Ok(self.fields(&record)?.into_iter().map(|(_, value)| value).collect())
+            }
             other => Ok(vec![self.expr(other)?]),
         }
     }
@@ -61,6 +67,9 @@ impl Binder<'_> {
 
     pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, Expr)>> {
         let place = super::errors::place_of_name(name);
+        if let Some(record) = self.starred_variable(name)? {
+            return self.fields(&record);
+        }
         let found = self.item_named(name)?;
         Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, Expr { place, ..value })).collect())
     }
@@ -109,6 +118,7 @@ impl Binder<'_> {
 
     /// A value with its subscripts and fields. The first names of `t.a[1]` are those of a column.
     pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Expr> {
+        self.last_variable = None;
         let mut value = match root {
             ast::Expr::Identifier(first) => {
                 let mut names = vec![first.clone()];
@@ -123,7 +133,9 @@ impl Binder<'_> {
         };
         for access in chain {
             let place = value.place;
+            let is_zero_based = self.parameter_of(&value).is_some_and(|parameter| parameter.is_zero_based);
             value = match access {
+                AccessExpr::Dot(ast::Expr::Identifier(name)) if is_star(name) => self.fields(&value).map(|_| value)?,
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(value, &identifier(name))?,
                 AccessExpr::Subscript(Subscript::Index { index }) => self.subscript(value, index)?,
                 AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
@@ -131,6 +143,9 @@ impl Binder<'_> {
                 }
                 other => return Err(foreign_syntax(other)),
             };
+            if is_zero_based {
+                value = self.counted_from_zero(value)?;
+            }
             value.place = place;
         }
         Ok(value)

@@ -89,9 +89,10 @@ impl Binder<'_> {
         Ok(Expr { node: Node::Call(call), of: whole.of, typmod: whole.typmod, place })
     }
 
-    /// The OID of the domain that `pg_typeof` names: that of a cast, or of a table's column.
+    /// The OID of the domain that `pg_typeof` names: that of a cast, a variable or a table's column.
     pub(super) fn domain_of(&self, function: &Function, arguments: &[Expr]) -> Option<ScalarValue> {
         let oid = match &arguments.first().filter(|_| function.special() == Some(Special::TypeOf))?.node {
+            _ if let Some(variable) = self.parameter_of(&arguments[0]) => variable.domain_oid?,
             Node::Call(call) if let Implementation::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {
                     [] => domain.oid,

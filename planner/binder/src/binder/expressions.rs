@@ -22,6 +22,9 @@ impl Binder<'_> {
     pub(super) fn expr(&mut self, written: &Syntax) -> Result<Expr> {
         checkpoint();
         let place = own_place(written);
+        if let Some(variable) = self.written_variable(written)? {
+            return Ok(Expr { place, ..variable });
+        }
         let bound = deeper(|| self.value_form(written)).map_err(|error| error.at(place))?;
         Ok(Expr { place: place.or(bound.place), ..bound })
     }
@@ -37,7 +40,7 @@ impl Binder<'_> {
             Syntax::Identifier(name) => self.name(std::slice::from_ref(name)),
             Syntax::CompoundIdentifier(parts) => self.name(parts),
             Syntax::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
-            Syntax::QualifiedWildcard(name, _) => self.item_named(name).map(|found| self.whole_row(found)),
+            Syntax::QualifiedWildcard(name, _) => self.starred_row(name),
             Syntax::Value(value) => self.value(&value.value),
             Syntax::Nested(inner) => self.expr(inner),
             Syntax::BinaryOp { left, op, right } => self.binary(left, op, right),

@@ -87,7 +87,9 @@ impl Binder<'_> {
                 false => text.to_owned(),
             };
             let tree = parse_query_text(&text)?;
-            let query = self.seeing(usize::MAX, |binder| binder.query(&tree)).map_err(SqlError::without_place)?;
+            let query = self
+                .seeing(usize::MAX, |binder| binder.without_variables(|binder| binder.query(&tree)))
+                .map_err(SqlError::without_place)?;
             return self.add_relation(name, suffix.alias, query.columns(), Source::Query(Arc::new(query)));
         }
         if let [call] = calls.as_mut_slice() {

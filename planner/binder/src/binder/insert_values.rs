@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use meridian_planner_syntax::statements::assignments::is_default;
 use meridian_planner_syntax::statements::insert::InsertColumns;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use super::clause::Clause;
 use super::insert::listed_positions;
@@ -18,6 +20,7 @@ use crate::Result;
 use crate::statement::{BoundSource, CellGroup};
 use crate::tree::Expr;
 use crate::types::Type;
+use crate::variables::with_variable_cells;
 
 /// Most cells that one plan computes. The optimizer's time grows faster than a select list.
 const GROUP_CELLS_MAX: usize = 500;
@@ -33,6 +36,9 @@ impl Binder<'_> {
         columns: &InsertColumns,
         values: &Arc<Values>,
     ) -> Result<(BoundSource, Vec<usize>)> {
+        if let Some(scope) = self.variable_scope().filter(|_| !values.has_variables()) {
+            return self.inserted_values(table, columns, &with_variable_cells(values, scope.as_ref())?.into());
+        }
         self.level().clause = if values.rows == 1 { Clause::SingleRow } else { Clause::Values };
         let is_default = |index| (0..values.rows).all(|row| matches!(values.cell(row, index), Cell::Default));
         let mut given = listed_positions(table, columns, values.width, is_default)?;
@@ -68,6 +74,18 @@ impl Binder<'_> {
     ) -> Result<Vec<NewValue>> {
         let cells = (0..values.width).map(|index| self.cell(values, row, index)).collect::<Result<_>>()?;
         self.inserted_row(table, columns, cells)
+    }
+
+    /// The values of a row, with one for each field of `record.*`, and `None` for DEFAULT.
+    pub(super) fn expanded_cells(&mut self, row: &[ast::Expr]) -> Result<Vec<Option<Expr>>> {
+        let mut cells = Vec::with_capacity(row.len());
+        for written in row {
+            match is_default(written) {
+                true => cells.push(None),
+                false => cells.extend(self.expanded(written)?.into_iter().map(Some)),
+            }
+        }
+        Ok(cells)
     }
 
     /// `None` for DEFAULT.

@@ -156,8 +156,7 @@ impl Binder<'_> {
                 ..
             }) if values.rows.len() == 1 => {
                 self.level().clause = Clause::SingleRow;
-                let cells =
-                    values.rows[0].content.iter().map(|cell| self.value_or_default(cell)).collect::<Result<_>>()?;
+                let cells = self.expanded_cells(&values.rows[0].content)?;
                 let row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
                 clauses.inserts.push(self.new_values(table, row, is_chosen)?);
             }

@@ -30,6 +30,9 @@ pub(super) type ItemRef = (usize, usize);
 impl Binder<'_> {
     pub(super) fn name(&mut self, parts: &[Ident]) -> Result<Expr> {
         let names: Vec<String> = parts.iter().map(identifier).collect();
+        if let Some(variable) = self.variable(&names, None)? {
+            return Ok(variable);
+        }
         let Some((column, relation)) = names.split_last() else { return Err(syntax("a name is empty")) };
         if relation.is_empty() {
             return self.bare_name(column);

@@ -37,6 +37,9 @@ impl<'a> Printer<'a> {
     /// Arguments after a skipped parameter have names.
     fn arguments(&mut self, call: &Call, values: &'a [Expr]) -> String {
         let argument = |(index, (value, place)): (usize, (&'a Expr, &usize))| {
+            if call.function.array_parameter() == Some(*place) {
+                return format!("VARIADIC {}", self.expr(value));
+            }
             let name = call.function.parameters.get(*place).and_then(|of| of.name.as_ref()).filter(|_| *place > index);
             name.map(|name| format!("{} => ", quote_identifier(name))).unwrap_or_default() + &self.expr(value)
         };

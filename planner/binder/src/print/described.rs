@@ -105,6 +105,7 @@ impl Describer<'_> {
         let (name, schema) = (call.function.name.as_str(), call.function.schema.as_deref());
         let skips = call.places.iter().enumerate().any(|(index, place)| *place > index);
         Some(match call.arguments.as_slice() {
+            _ if call.function.array_parameter().is_some() => return None,
             _ if skips || matches!(call.function.implementation, Implementation::Domain(_)) => return None,
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only, value)?),
             [left, right] if call.function.is_operator() => {

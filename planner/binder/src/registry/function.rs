@@ -81,7 +81,10 @@ pub enum Pattern {
     Enum,
     Array,
     Compatible,
+    CompatibleNonArray,
     CompatibleArray,
+    /// A result of named fields, some of which are polymorphic.
+    Row(Vec<(String, Pattern)>),
     Record,
     /// An object of the catalog, by its name or its OID.
     Object,
@@ -152,13 +155,56 @@ specials! {
     BitAnd BitOr BitXor ShiftLeft ShiftRight ConcatBytes
     Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
     Padded WithTexts JoinArray Flatten Numbered Labels TypeOf DatePart Extract
-    ToJson JsonArray JsonObject JsonRow RecordOfJson RecordsOfJson
+    ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
     Series GapFill Locf Interpolate
     Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg
     VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
 }
 
+impl Pattern {
+    /// The pattern of a polymorphic type's name.
+    #[must_use]
+    pub fn polymorphic(name: &str) -> Option<Self> {
+        Some(match name {
+            "anyelement" => Self::Element,
+            "anynonarray" => Self::NonArray,
+            "anyenum" => Self::Enum,
+            "anyarray" => Self::Array,
+            "anycompatible" => Self::Compatible,
+            "anycompatiblenonarray" => Self::CompatibleNonArray,
+            "anycompatiblearray" => Self::CompatibleArray,
+            _ => return None,
+        })
+    }
+
+    /// [`Self::Element`] or [`Self::Compatible`]. The polymorphic types of one family share their element type.
+    #[must_use]
+    pub fn family(&self) -> Option<Self> {
+        match self {
+            Self::Element | Self::NonArray | Self::Enum | Self::Array => Some(Self::Element),
+            Self::Compatible | Self::CompatibleNonArray | Self::CompatibleArray => Some(Self::Compatible),
+            _ => None,
+        }
+    }
+
+    /// The pattern of an array's elements.
+    #[must_use]
+    pub fn element(&self) -> Option<Self> {
+        match self {
+            Self::Exact(array) => array.element().cloned().map(Self::Exact),
+            Self::Array | Self::CompatibleArray => self.family(),
+            _ => None,
+        }
+    }
+}
+
 impl Function {
+    /// The VARIADIC parameter of a user's routine. A bound call has one array for all its arguments.
+    #[must_use]
+    pub fn array_parameter(&self) -> Option<usize> {
+        self.schema.as_ref().and_then(|_| self.parameters.iter().position(|parameter| parameter.is_variadic))
+    }
+
     /// Whether this is an operator, whose name is a symbol.
     #[must_use]
     pub fn is_operator(&self) -> bool {
@@ -174,7 +220,13 @@ impl Function {
 /// A routine is described anew for each call, so functions are equal by their signatures.
 impl PartialEq for Function {
     fn eq(&self, other: &Self) -> bool {
-        let patterns = |function: &Self| function.parameters.iter().map(|of| of.of.clone()).collect::<Vec<_>>();
+        let patterns = |function: &Self| {
+            function
+                .parameters
+                .iter()
+                .map(|parameter| (parameter.of.clone(), parameter.is_variadic))
+                .collect::<Vec<_>>()
+        };
         std::ptr::eq(self, other)
             || ((&self.name, &self.schema) == (&other.name, &other.schema) && patterns(self) == patterns(other))
     }

@@ -142,12 +142,7 @@ fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<Pattern> {
     let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
     Some(match text {
         "any" => Pattern::Any,
-        "anyelement" => Pattern::Element,
-        "anynonarray" => Pattern::NonArray,
-        "anyenum" => Pattern::Enum,
-        "anyarray" => Pattern::Array,
-        "anycompatible" => Pattern::Compatible,
-        "anycompatiblearray" => Pattern::CompatibleArray,
+        _ if let Some(polymorphic) = Pattern::polymorphic(text) => polymorphic,
         "record" => Pattern::Record,
         "object" => Pattern::Object,
         "zone" => Pattern::Zone,

@@ -41,7 +41,7 @@ fn bound(sql: &str) -> Vec<String> {
         ("archive", "t", ["id", "v"]),
     ]);
     let format = Format::default();
-    let mut parameters = Parameters { all: Vec::new(), may_grow: true };
+    let mut parameters = Parameters { may_grow: true, ..Parameters::default() };
     match Binder::new(&catalog, &format, &mut parameters)
         .bind_statement(&catalog, &parse_client_statement(sql).unwrap())
     {

@@ -1,11 +1,12 @@
-//! A routine with its types resolved, and the choice among the procedures of a CALL. The binder chooses functions.
+//! A routine with its types resolved. The binder chooses among the routines of a name.
 
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::routines::calls::CallName;
+use meridian_planner_binder::registry::Implementation;
+use meridian_planner_binder::tree::{Call, Expr};
 use meridian_planner_syntax::routines::routine::{Parameter, Routine};
-use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, UNDEFINED_FUNCTION};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{RoleId, SqlType};
 
 use super::datum::{Fields, Type};
@@ -46,6 +47,10 @@ impl Callee {
         self.routine.parameters.iter().enumerate().filter(|(_, of)| of.is_input() || self.routine.is_procedure)
     }
 
+    pub fn is_polymorphic(&self) -> bool {
+        self.types.iter().any(|declared| declared.polymorphic().is_some())
+    }
+
     pub fn outputs(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.types.len()).filter(|place| self.routine.parameters[*place].is_output())
     }
@@ -63,15 +68,17 @@ impl Callee {
 }
 
 impl Candidate {
-    pub(crate) fn new(callee: Arc<Callee>, arguments: &[Option<String>]) -> Option<Self> {
-        let mut open: Vec<_> = callee.passed().collect();
-        let mut places = Vec::with_capacity(arguments.len());
-        for name in arguments {
-            let at = open.iter().position(|(_, of)| name.is_none() || of.name == *name)?;
-            places.push(open.remove(at).0);
+    /// The routine of a bound call, with the call's types in place of its polymorphic ones.
+    pub fn of_call(call: &Call) -> Result<Self, SqlError> {
+        let lost = || SqlError::new(INTERNAL_ERROR, "a call has lost its routine");
+        let Implementation::Routine(routine) = &call.function.implementation else { return Err(lost()) };
+        let mut callee: Arc<Callee> = Arc::clone(routine).downcast().map_err(|_| lost())?;
+        let passed: Vec<usize> = callee.passed().map(|(place, _)| place).collect();
+        let places: Vec<usize> = call.places.iter().map(|place| passed[*place]).collect();
+        if callee.is_polymorphic() {
+            callee = Arc::new(instantiate(&callee, &places, &call.arguments)?);
         }
-        let is_complete = open.iter().all(|(_, of)| of.default.is_some());
-        is_complete.then_some(Self { callee, places })
+        Ok(Self { callee, places })
     }
 
     pub fn types(&self) -> impl Iterator<Item = &Type> {
@@ -79,65 +86,31 @@ impl Candidate {
     }
 }
 
-/// The candidate that needs the fewest casts. `None` stands for the type of a plain NULL.
-pub fn choose<'a>(
-    candidates: &'a [Candidate],
-    call: &CallName,
-    given: &[Option<Type>],
-) -> Result<&'a Candidate, SqlError> {
-    let cost_of = |candidate: &'a Candidate| {
-        let costs = given
-            .iter()
-            .zip(candidate.types())
-            .map(|(given, wanted)| given.as_ref().map_or(Some(0), |given| cost(given, wanted)));
-        Some((costs.sum::<Option<u32>>()?, candidate))
+fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<Callee, SqlError> {
+    let actual = |declared: &Type| {
+        let Some(pattern) = declared.polymorphic() else { return Ok(declared.clone()) };
+        let element = places.iter().zip(arguments).find_map(|(place, argument)| {
+            let other = callee.types[*place].polymorphic().filter(|other| other.family() == pattern.family())?;
+            if other.element().is_some() { argument.of.element() } else { Some(&argument.of) }
+        });
+        let unknown = || SqlError::unsupported("only an argument, not a default, can determine a polymorphic type");
+        let element = element.ok_or_else(unknown)?.clone();
+        let actual = if pattern.element().is_some() { element.array() } else { element };
+        match actual.element().filter(|element| element.element().is_some()) {
+            Some(inner) => {
+                Err(SqlError::new(UNDEFINED_OBJECT, format!("could not find array type for data type {inner}")))
+            }
+            None => Ok(Type::of_bound(&actual, None)),
+        }
     };
-    let mut costs: Vec<_> = candidates.iter().filter_map(cost_of).collect();
-    costs.sort_by_key(|(cost, _)| *cost);
-    let word = candidates.first().map_or("function", |first| first.callee.routine.word());
-    match costs.as_slice() {
-        [] => Err(no_routine(word, call, given)),
-        [(first, _), (second, _), ..] if first == second => {
-            Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("{word} {} is not unique", shown(call, given)))
-                .with_hint("Add explicit type casts."))
+    let result = match &callee.result {
+        Declared::Value(declared) => Declared::Value(actual(declared)?),
+        Declared::Row(fields) => {
+            let fields = fields.iter().map(|(name, declared)| Ok((name.clone(), actual(declared)?)));
+            Declared::Row(fields.collect::<Result<_, SqlError>>()?)
         }
-        [(_, best), ..] => Ok(best),
-    }
-}
-
-/// The cost of an implicit cast; `None` if there is none.
-fn cost(given: &Type, wanted: &Type) -> Option<u32> {
-    const TO_PREFERRED: u32 = 100;
-    const TO_OTHER: u32 = 101;
-    if let (Some((family, from)), Some((other, to))) = (given.rank(), wanted.rank()) {
-        let is_preferred = matches!(wanted.sql, SqlType::Float8 | SqlType::Timestamptz);
-        let cost = if from == to {
-            0
-        } else if is_preferred {
-            TO_PREFERRED
-        } else {
-            TO_OTHER
-        };
-        return (family == other && from <= to).then_some(cost);
-    }
-    match (&given.sql, &wanted.sql) {
-        _ if given == wanted => Some(0),
-        (SqlType::Array(given), SqlType::Array(wanted)) => {
-            cost(&SqlType::clone(given).into(), &SqlType::clone(wanted).into())
-        }
-        (SqlType::Int4 | SqlType::Int8, _) if wanted.name.is_some() => Some(TO_OTHER),
-        // Plans do not tell a text from a constant without a type.
-        _ => given.is_text().then_some(if wanted.is_text() { TO_PREFERRED } else { TO_OTHER }),
-    }
-}
-
-pub fn no_routine(word: &str, call: &CallName, given: &[Option<Type>]) -> SqlError {
-    SqlError::new(UNDEFINED_FUNCTION, format!("{word} {} does not exist", shown(call, given))).with_hint(format!(
-        "No {word} matches the given name and argument types. You might need to add explicit type casts."
-    ))
-}
-
-fn shown(call: &CallName, given: &[Option<Type>]) -> String {
-    let of = |place| given.get(place).and_then(Option::as_ref).map_or_else(|| "unknown".to_owned(), Type::shown);
-    format!("{}({})", call.name.name, (0..call.arguments.len()).map(of).collect::<Vec<_>>().join(", "))
+        other => other.clone(),
+    };
+    let types = callee.types.iter().map(actual).collect::<Result<_, _>>()?;
+    Ok(Callee { routine: callee.routine.clone(), types, result, ..*callee })
 }

@@ -11,17 +11,17 @@ use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::record_field;
 use meridian_planner_binder::casts::{Context, context_of};
-use meridian_planner_binder::types::{self, EnumType, Enums};
-use meridian_planner_syntax::routines::{literal, qualified};
+use meridian_planner_binder::registry::Pattern;
+use meridian_planner_binder::types::{self, EnumType, Enums, Typmod, anonymous_record};
+use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::packed::Packed;
 use meridian_proto::types::RecordField;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Type {
     pub sql: SqlType,
     /// Name of a type whose values are held as those of `sql`: an enum, a domain, `oid`, `regclass` and the like.
@@ -41,13 +41,64 @@ pub struct Datum {
 impl From<SqlType> for Type {
     fn from(sql: SqlType) -> Self {
         let brackets = if matches!(sql, SqlType::Array(_)) { "[]" } else { "" };
-        Self { name: sql.record().map(|of| (qualified(&of.namespace, &of.name) + brackets).into()), sql }
+        let named = sql.record().filter(|record| !record.name.is_empty());
+        Self { name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()), sql }
     }
 }
 
 impl Type {
     pub fn named(name: &str) -> Self {
         Self { sql: SqlType::Text, name: Some(name.into()) }
+    }
+
+    pub fn of_bound(bound: &types::Type, typmod: Option<Typmod>) -> Self {
+        match bound.in_routines(typmod) {
+            (sql, None) => sql.into(),
+            (sql, name) => Self { sql, name: name.map(Arc::from) },
+        }
+    }
+
+    /// The type of records that belong to no composite type.
+    pub fn of_record(fields: &Fields) -> Self {
+        let field =
+            |(name, own): &(String, Self)| (name.clone(), (own.sql.clone(), own.name.as_deref().map(str::to_owned)));
+        anonymous_record(fields.iter().map(field)).into()
+    }
+
+    /// Whether this is a type of [`Self::of_record`], or an array of one.
+    pub fn is_anonymous(&self) -> bool {
+        self.sql.record().is_some_and(|record| record.name.is_empty())
+    }
+
+    /// The pattern of a type such as `anyelement`, which each call replaces.
+    pub fn polymorphic(&self) -> Option<Pattern> {
+        Pattern::polymorphic(self.name.as_deref()?)
+    }
+
+    /// The type as the binder knows it. A domain is its base type there.
+    pub fn bound(&self, name: &str, enums: &Enums) -> types::Field {
+        let (plain, typmod) = types::Type::of_sql(&self.sql);
+        let of = match (&self.sql, self.name.as_deref()) {
+            _ if let Some(element) = self.element() => element.bound("", enums).of.array(),
+            _ if let Some(fields) = self.is_anonymous().then(|| self.fields()).flatten() => {
+                types::Type::record(fields.iter().map(|(name, field)| field.bound(name, enums)).collect())
+            }
+            (SqlType::Record(record), _) => types::Type::of_composite(record, enums),
+            (_, Some(own)) => {
+                let as_enum = enums.0.iter().find(|known| qualified(&known.namespace, &known.name) == own);
+                let as_enum = as_enum.cloned().map(types::Type::Enum);
+                CatalogType::parse(own).map(types::Type::of_catalog).or(as_enum).unwrap_or(plain)
+            }
+            (_, None) => plain,
+        };
+        types::Field { name: name.to_owned(), of, typmod }
+    }
+
+    fn element(&self) -> Option<Self> {
+        let SqlType::Array(element) = &self.sql else { return None };
+        let plain = Self::from(SqlType::clone(element));
+        let name = self.name.as_deref().and_then(|name| name.strip_suffix("[]"));
+        Some(Self { name: name.map(Arc::from).or(plain.name), sql: plain.sql })
     }
 
     /// An array of an enum type.
@@ -97,28 +148,13 @@ impl Type {
         // A cast would cut a text that an assignment must refuse.
         let is_cast = |of: &types::Type| !of.innermost().is_string() && of.innermost().composite().is_none();
         let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= Context::Assignment);
+        let has_cast = has_cast && to.sql.record().is_none();
         (has_cast && is_cast(&from) && is_cast(&wanted)) || (to.sql == SqlType::Text && self.is_respelled())
     }
 
     /// Whether the cast to a text differs from the type's text form.
     pub fn is_respelled(&self) -> bool {
         matches!(self.sql, SqlType::Bool | SqlType::Char(_) | SqlType::Packed(Packed::Inet))
-    }
-
-    /// The type's family and its rank there. A value is cast implicitly to the higher ranks of its family.
-    pub(crate) fn rank(&self) -> Option<(&'static str, u32)> {
-        Some(match self.sql {
-            SqlType::Int2 => ("number", 0),
-            SqlType::Int4 => ("number", 1),
-            SqlType::Int8 => ("number", 2),
-            SqlType::Numeric(_) => ("number", 3),
-            SqlType::Float4 => ("number", 4),
-            SqlType::Float8 => ("number", 5),
-            SqlType::Date => ("time", 0),
-            SqlType::Timestamp => ("time", 1),
-            SqlType::Timestamptz => ("time", 2),
-            _ => return None,
-        })
     }
 }
 
@@ -201,37 +237,12 @@ impl Datum {
 
     /// The elements of an array; `None` for other types.
     pub fn elements(&self) -> Option<Self> {
-        let SqlType::Array(element) = &self.of.sql else { return None };
         let values = self.values.as_list_opt::<i32>()?.value(0);
-        Some(Self {
-            values: if self.is_null() { values.slice(0, 0) } else { values },
-            of: SqlType::clone(element).into(),
-        })
-    }
-
-    /// SQL for the value, which means the same under all settings.
-    pub fn literal(&self) -> String {
-        let value = match (self.shown(&Format::default()), &self.of.sql) {
-            (None, _) => "NULL".to_owned(),
-            (Some(_), SqlType::Bool) => return self.is_true().to_string(),
-            (Some(digits), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) if !digits.starts_with('-') => digits,
-            // Some rewrites print a tree and parse it again. Such quotes survive that only in an escape string.
-            (Some(text), _) if text.contains("''") || text.contains("\\'") => {
-                format!("E{}", literal(&text.replace('\\', "\\\\")))
-            }
-            (Some(text), _) => literal(&text),
-        };
-        format!("{value}::{}", self.of.shown())
+        Some(Self { values: if self.is_null() { values.slice(0, 0) } else { values }, of: self.of.element()? })
     }
 }
 
-/// A record in PostgreSQL's text form.
-pub fn record_text(fields: &[Datum], format: &Format) -> String {
-    let shown = |field: &Datum| field.shown(format).map(|text| record_field(&text)).unwrap_or_default();
-    format!("({})", fields.iter().map(shown).collect::<Vec<_>>().join(","))
-}
-
-/// The fields of a [`record_text`], as texts.
+/// The fields of a record in PostgreSQL's text form, as strings.
 pub fn record_fields(text: &str) -> Option<Vec<Datum>> {
     let mut letters = text.strip_prefix('(')?.strip_suffix(')')?.chars().peekable();
     let (mut fields, mut field, mut is_quoted) = (Vec::new(), None::<String>, false);

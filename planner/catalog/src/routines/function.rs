@@ -16,12 +16,14 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{self, Absent, Function, Handle, Implementation, Kind, Parameter, Pattern};
+use meridian_planner_binder::registry::{self, Absent, Function, Implementation, Kind, Parameter, Pattern};
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::routines::routine::Mode;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::callee::{Callee, Candidate, Declared};
 use super::datum::{Datum, Type};
@@ -92,6 +94,12 @@ impl StatementCatalog {
             .ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("function {name} returned no integer")))
     }
 
+    /// The routines that a CALL may mean.
+    pub fn called_routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+        let enums = self.enums();
+        Ok(self.callees(name, true)?.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
+    }
+
     fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {
         self.overlay
             .host
@@ -101,33 +109,34 @@ impl StatementCatalog {
     }
 }
 
-pub fn is_user_function(function: &ScalarUDF) -> bool {
-    function.inner().downcast_ref::<UserFunction>().is_some()
-}
-
 /// A routine as the binder sees it.
 pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     let parameters = callee.passed().map(|(place, parameter)| Parameter {
         name: parameter.name.clone(),
         of: match parameter.name.as_deref() {
             Some(WIDTH) if callee.oid == 0 => Pattern::Any,
-            _ => Pattern::Exact(bound_type(&callee.types[place], enums)),
+            _ => pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(Pattern::Any),
         },
         absent: if parameter.default.is_some() { Absent::Omitted } else { Absent::Refused },
-        is_variadic: false,
+        is_variadic: parameter.mode == Mode::Variadic,
     });
     let (routine, columns) = (&callee.routine, callee.columns());
     let is_built_in = callee.oid == 0 && NAMES.contains(&routine.name.name.as_str());
+    let pattern =
+        |declared: &Type| declared.polymorphic().unwrap_or_else(|| Pattern::Exact(result_type(declared, enums)));
     let result = match &callee.result {
-        Declared::Void => types::Type::Catalog(CatalogType::Void),
+        Declared::Void => Pattern::Exact(types::Type::Catalog(CatalogType::Void)),
+        Declared::Row(fields) if fields.iter().any(|(_, field)| field.polymorphic().is_some()) => {
+            Pattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
+        }
         Declared::Row(fields) => {
             let fields = fields.iter().map(|(name, of)| Field::new(name, result_type(of, enums))).collect();
             // Without OUT parameters, the row is that of a relation. Views of it must follow that relation's columns.
             let relation = routine.returns.as_deref().filter(|_| callee.outputs().next().is_none());
             let name = relation.and_then(|name| Name::parse(name).ok());
-            types::Type::Record(Arc::new(Record { name, fields, composite: None }))
+            Pattern::Exact(types::Type::Record(Arc::new(Record { name, fields, composite: None })))
         }
-        _ => result_type(&columns[0].1, enums),
+        _ => pattern(&columns[0].1),
     };
     Function {
         name: routine.name.name.clone(),
@@ -135,7 +144,7 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
         kind: if routine.is_procedure { Kind::Procedure } else { Kind::Scalar },
         parameters: parameters.collect(),
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),
-        result: Pattern::Exact(result),
+        result,
         returns_set: routine.returns_set,
         volatility: match routine.stability {
             None => registry::Volatility::Effects,
@@ -148,15 +157,14 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     }
 }
 
-/// The kernel for a routine that was [`described`], with arguments for the described parameters at `places`.
+/// The kernel for the call of a routine that was [`described`].
 pub(crate) fn kernel_of(
-    routine: &Handle,
-    places: &[usize],
+    call: &Call,
     catalog: &StatementCatalog,
     environment: &Arc<Environment>,
 ) -> Result<Arc<ScalarUDF>, SqlError> {
-    let callee: Arc<Callee> =
-        Arc::clone(routine).downcast().map_err(|_| SqlError::new(INTERNAL_ERROR, "a call has lost its routine"))?;
+    let candidate = Candidate::of_call(call)?;
+    let callee = &candidate.callee;
     if callee.result == Declared::Trigger {
         return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
     }
@@ -170,10 +178,9 @@ pub(crate) fn kernel_of(
         Some("IMMUTABLE") => Volatility::Immutable,
         Some(_) => Volatility::Stable,
     };
-    let passed: Vec<usize> = callee.passed().map(|(place, _)| place).collect();
     let function = UserFunction {
         name: callee.routine.path(),
-        candidate: Candidate { callee, places: places.iter().map(|place| passed[*place]).collect() },
+        candidate,
         catalog: catalog.clone(),
         environment: Arc::clone(environment),
         signature: Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], volatility),
@@ -182,24 +189,15 @@ pub(crate) fn kernel_of(
     Ok(Arc::new(function.into()))
 }
 
-fn bound_type(of: &Type, enums: &Enums) -> types::Type {
-    if let Some(record) = of.sql.record() {
-        let record = types::Type::of_composite(record, enums);
-        return if matches!(of.sql, SqlType::Array(_)) { record.array() } else { record };
-    }
-    let named = of.name.as_deref().and_then(|name| {
-        let as_enum = |name: &str| {
-            enums.0.iter().find(|of| qualified(&of.namespace, &of.name) == name).cloned().map(types::Type::Enum)
-        };
-        let as_enums = || as_enum(name.strip_suffix("[]")?).map(types::Type::array);
-        CatalogType::parse(name).map(types::Type::of_catalog).or_else(|| as_enum(name)).or_else(as_enums)
-    });
-    named.unwrap_or_else(|| types::Type::of_sql(&of.sql).0)
+/// The arguments that a parameter takes; `None` for a VARIADIC one that is no array.
+pub fn pattern_of(declared: &Type, mode: Mode, enums: &Enums) -> Option<Pattern> {
+    let whole = declared.polymorphic().unwrap_or_else(|| Pattern::Exact(declared.bound("", enums).of));
+    if mode == Mode::Variadic { whole.element() } else { Some(whole) }
 }
 
 /// A routine holds an array of OIDs as one text, and returns that text.
 fn result_type(of: &Type, enums: &Enums) -> types::Type {
-    match bound_type(of, enums) {
+    match of.bound("", enums).of {
         types::Type::Array(_) if of.is_text() => types::Type::Text,
         other => other,
     }
@@ -272,6 +270,8 @@ impl fmt::Debug for UserFunction {
 impl PartialEq for UserFunction {
     fn eq(&self, other: &Self) -> bool {
         (self.candidate.callee.oid, &self.candidate.places) == (other.candidate.callee.oid, &other.candidate.places)
+            && self.name == other.name
+            && self.candidate.callee.types == other.candidate.callee.types
     }
 }
 

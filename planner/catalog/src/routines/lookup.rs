@@ -7,10 +7,10 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
+use meridian_planner_binder::registry::Pattern;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::calls::CallName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::routines::routine::{Routine, RoutineName};
 use meridian_planner_syntax::trees::parse_expression;
@@ -27,7 +27,7 @@ use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 
-use super::callee::{Callee, Candidate, Declared, no_routine};
+use super::callee::{Callee, Declared};
 use super::datum::{Fields, Type};
 use super::dimension_calls;
 use crate::actor::{Actor, denied};
@@ -163,22 +163,6 @@ impl StatementCatalog {
         self.routines(name).iter().map(|object| self.callee(object)).collect()
     }
 
-    /// The procedures that a CALL may mean.
-    pub fn procedures(&self, call: &CallName) -> Result<Vec<Candidate>, SqlError> {
-        let callees = self.callees(&call.name, true)?;
-        if call.arguments.windows(2).any(|pair| pair[0].is_some() && pair[1].is_none()) {
-            return Err(SqlError::new(SYNTAX_ERROR, "positional argument cannot follow named argument"));
-        }
-        let fitting = callees.into_iter().filter_map(|callee| Candidate::new(callee, &call.arguments));
-        let (right, wrong): (Vec<_>, Vec<_>) = fitting.partition(|of| of.callee.routine.is_procedure);
-        match wrong.first().map(|of| of.callee.routine.signature()) {
-            _ if !right.is_empty() => Ok(right),
-            Some(name) => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is not a procedure"))
-                .with_hint("To call a function, use SELECT.")),
-            None => Err(no_routine("procedure", call, &[])),
-        }
-    }
-
     /// Checks that a role may look up a routine and call it.
     pub fn check_execute(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
         if callee.oid != 0 {
@@ -223,8 +207,14 @@ impl StatementCatalog {
             "record" => return Ok(Declared::Record),
             "name" => SqlType::Text,
             "name[]" | "regclass[]" => SqlType::Array(Box::new(SqlType::Text)),
-            name @ ("anyelement" | "anyarray" | "anynonarray" | "anyenum" | "anycompatible" | "anycompatiblearray"
-            | "refcursor" | "event_trigger" | "internal" | "cstring") => {
+            name if Pattern::polymorphic(name).is_some() => return Ok(Declared::Value(Type::named(name))),
+            name @ ("anyrange"
+            | "anymultirange"
+            | "anycompatiblerange"
+            | "anycompatiblemultirange"
+            | "event_trigger"
+            | "internal"
+            | "cstring") => {
                 return Err(SqlError::unsupported(format!("type {name} is not supported in routines")));
             }
             _ => return self.declared_by_name(text),
@@ -254,6 +244,10 @@ impl StatementCatalog {
                     self.object(&name).filter(|of| matches!(of.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
             {
                 return self.declared_by_users(&object, &name, element.is_some()).map(Declared::Value);
+            }
+            if let Some(table) = element.and_then(|name| self.resolve(&name)) {
+                let row = SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns));
+                return Ok(Declared::Value(SqlType::Array(Box::new(row)).into()));
             }
             let Ok(name) = Name::parse(text) else { return Err(error) };
             match self.enums().by_name(&name) {

@@ -153,10 +153,19 @@ fn parameters(catalog: &StatementCatalog, routine: &Routine) -> Named {
         Mode::In => "i",
         Mode::Out => "o",
         Mode::InOut => "b",
+        Mode::Variadic => "v",
         Mode::Table => "t",
     };
-    let (has_modes, has_names) = (all.iter().any(Parameter::is_output), all.iter().any(|of| of.name.is_some()));
+    let (has_modes, has_names) =
+        (all.iter().any(|parameter| parameter.mode != Mode::In), all.iter().any(|of| of.name.is_some()));
+    let variadic = all.iter().find(|parameter| parameter.mode == Mode::Variadic);
+    let element = variadic.map(|parameter| match parameter.type_name.as_str() {
+        "anyarray" => "anyelement",
+        "anycompatiblearray" => "anycompatible",
+        array => array.trim_end_matches("[]"),
+    });
     vec![
+        ("provariadic", element.map_or(0, |name| type_oid(catalog, name)).into()),
         ("pronargs", (inputs.len() as i64).into()),
         ("pronargdefaults", (all.iter().filter(|of| of.default.is_some()).count() as i64).into()),
         ("proargtypes", Value::Numbers(inputs)),

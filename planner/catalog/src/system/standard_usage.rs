@@ -135,7 +135,7 @@ fn standard_routine(catalog: &StatementCatalog, object: &Object, routine: &Routi
 fn parameters(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Vec<Named> {
     let row = |(number, parameter): (i32, &Parameter)| {
         let mode = match parameter.mode {
-            Mode::In => "IN",
+            Mode::In | Mode::Variadic => "IN",
             Mode::InOut => "INOUT",
             Mode::Out | Mode::Table => "OUT",
         };

@@ -355,6 +355,7 @@ impl SessionFunction {
     }
 
     fn set_config(&self, args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+        self.environment.settings().set_config_count += 1;
         let columns = ColumnarValue::values_to_arrays(&args.args)?;
         let (names, values) = (columns[0].as_string::<i32>(), columns[1].as_string::<i32>());
         let locals = columns[2].as_boolean();

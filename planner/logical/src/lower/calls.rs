@@ -6,10 +6,9 @@ use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_binder::registry::{Absent, Handle, Implementation, Kind, Pattern, Special};
+use meridian_planner_binder::registry::{Absent, Implementation, Kind, Pattern, Special};
 use meridian_planner_binder::tree::Call;
-use meridian_planner_binder::types::{Field, Type};
+use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::calls::hidden_name;
 
 use super::keys::Use;
@@ -17,7 +16,7 @@ use super::keys::operator_of;
 use super::numbers::merged;
 use super::texts::padded;
 use super::value::Typed;
-use super::verbatim::{BUILT, COMPACT};
+use super::verbatim::BUILT;
 use super::{Frame, Lowering, Result, Value, lost};
 
 /// The OIDs of the types `record`, `record[]` and `unknown`.
@@ -96,7 +95,7 @@ impl Lowering<'_> {
                 return Ok(values);
             }
             Implementation::Special(special) => self.special(*special, call, values, result)?,
-            Implementation::Routine(routine) => self.routine(routine, call, values, &whole)?,
+            Implementation::Routine(_) => self.routine(call, values, &whole)?,
             Implementation::Domain(domain) => self.constrained(values.remove(0), domain, call)?,
             Implementation::Query(_) => return Err(lost("a query")),
         };
@@ -126,16 +125,16 @@ impl Lowering<'_> {
     }
 
     /// Routines hold enums and OIDs as their texts.
-    fn routine(&mut self, routine: &Handle, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
+    fn routine(&mut self, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
         let held = |(value, argument): (Value, &meridian_planner_binder::tree::Expr)| {
-            let of = held_by_routines(&argument.of);
+            let of = argument.of.held_by_routines();
             let value = self.cast(value, argument.into(), Typed::plain(&of))?;
             self.represent(value, &of.arrow(None))
         };
         let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
-        let kernel = self.catalog().routine(routine, &call.places, self.statement.environment)?;
+        let kernel = self.catalog().routine(call, self.statement.environment)?;
         let value = self.invoke(&kernel, values)?;
-        self.cast(value, Typed::plain(&held_by_routines(result)), Typed::plain(result))
+        self.cast(value, Typed::plain(&result.held_by_routines()), Typed::plain(result))
     }
 
     fn special(&mut self, special: Special, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Value> {
@@ -196,7 +195,6 @@ impl Lowering<'_> {
             Special::ToJson if *result == Type::Json => self.verbatim(values.remove(0), typed(0), values.pop()),
             Special::JsonArray if *result == Type::Json => self.verbatim_array(values, &call.arguments),
             Special::JsonObject if *result == Type::Json => self.verbatim_object(values, &call.arguments, BUILT),
-            Special::JsonRow => self.verbatim_object(values, &call.arguments, COMPACT),
             Special::ToJson => self.json_of(values.remove(0), typed(0)),
             Special::JsonArray | Special::JsonObject => {
                 self.build_json(values, &call.arguments, special == Special::JsonObject)
@@ -316,18 +314,6 @@ fn has_numerics(data_type: &DataType) -> bool {
         DataType::List(item) => has_numerics(item.data_type()),
         DataType::Struct(fields) => fields.iter().any(|field| has_numerics(field.data_type())),
         other => matches!(*other, DataType::Decimal128(..) | UNLIMITED),
-    }
-}
-
-fn held_by_routines(of: &Type) -> Type {
-    match of {
-        Type::Catalog(CatalogType::Void) => of.clone(),
-        Type::Catalog(_) | Type::Enum(_) => Type::Text,
-        Type::Array(element) => held_by_routines(element).array(),
-        Type::Record(record) => Type::record(
-            record.fields.iter().map(|field| Field { of: held_by_routines(&field.of), ..field.clone() }).collect(),
-        ),
-        other => other.clone(),
     }
 }
 

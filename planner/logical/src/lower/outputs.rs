@@ -152,5 +152,7 @@ pub(super) fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
     };
     let enum_oid = field.of.enum_oid();
     let (name, catalog_type) = (field.name.clone(), field.of.catalog_type());
-    OutputColumn { name, sql_type, catalog_type, enum_oid, typmod, table_oid: 0, attnum: 0 }
+    let is_anonymous = matches!(field.of.innermost(), Type::Record(_)) && field.of.composite().is_none();
+    let record_type = is_anonymous.then(|| field.of.in_routines(None).0);
+    OutputColumn { name, sql_type, catalog_type, enum_oid, record_type, typmod, table_oid: 0, attnum: 0 }
 }

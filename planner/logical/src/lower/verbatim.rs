@@ -15,7 +15,6 @@ use crate::functions::json::to_json;
 /// The text between two members of an object, that after a key, and that within the braces.
 pub(super) type Spacing = [&'static str; 3];
 
-pub(super) const COMPACT: Spacing = [",", ":", ""];
 pub(super) const BUILT: Spacing = [", ", " : ", ""];
 pub(super) const AGGREGATED: Spacing = [", ", " : ", " "];
 const LINE_BREAK: &str = "\n ";

@@ -16,6 +16,7 @@ pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
         sql_type,
         catalog_type: None,
         enum_oid: None,
+        record_type: None,
         typmod,
         table_oid: 0,
         attnum: 0,

@@ -4,10 +4,12 @@ mod rows;
 
 use std::collections::HashMap;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
+use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use futures::stream;
 use meridian_planner_base::activity::{Kept, KeptKind};
@@ -21,69 +23,156 @@ use tokio_util::sync::CancellationToken;
 use self::rows::CursorRows;
 use super::PlannedQuery;
 use crate::session::Session;
-use crate::stream::{cancellable, start};
+use crate::stream::{cancellable, forwarding, start};
 
-/// The cursors of a session.
+/// The cursors of a session. A clone has the same ones.
+#[derive(Clone, Default)]
+pub(crate) struct Cursors(Arc<CursorTable>);
+
+/// A reference for plans, which a cursor may own.
 #[derive(Default)]
-pub(crate) struct Cursors {
-    by_name: HashMap<String, SqlCursor>,
+pub(crate) struct WeakCursors(Weak<CursorTable>);
+
+#[derive(Default)]
+struct CursorTable {
+    by_name: std::sync::Mutex<HashMap<String, SqlCursor>>,
     /// Number of cursors declared so far.
-    declared: u64,
+    declared: Arc<AtomicU64>,
+    unnamed_count: Arc<AtomicU64>,
+    /// The caller's cursors, in a session that only reads for a function.
+    outer: Option<Cursors>,
 }
 
+#[derive(Clone)]
 struct SqlCursor {
     columns: Vec<OutputColumn>,
     schema: SchemaRef,
     holds: bool,
     /// Whether the transaction that declared the cursor has committed.
     is_committed: bool,
+    /// Whether a FOR loop needs the cursor, also after the transaction has ended.
+    is_pinned: bool,
     number: u64,
     rows: Arc<Mutex<CursorRows>>,
     _listed: Option<Arc<Kept>>,
 }
 
+impl WeakCursors {
+    /// The cursors for a function that only reads. Several of its calls may use one name at once.
+    pub(crate) fn nested(&self) -> Cursors {
+        let Some(outer) = self.0.upgrade() else { return Cursors::default() };
+        Cursors(Arc::new(CursorTable {
+            by_name: Default::default(),
+            declared: Arc::clone(&outer.declared),
+            unnamed_count: Arc::clone(&outer.unnamed_count),
+            outer: Some(Cursors(outer)),
+        }))
+    }
+}
+
 impl Cursors {
+    fn by_name(&self) -> MutexGuard<'_, HashMap<String, SqlCursor>> {
+        self.0.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakCursors {
+        WeakCursors(Arc::downgrade(&self.0))
+    }
+
+    /// Gives the caller the cursors that a function has left open.
+    pub(crate) fn pass_outward(&self) {
+        if let Some(outer) = &self.0.outer {
+            outer.by_name().extend(self.by_name().drain());
+        }
+    }
+
     /// A mark, by which [`Self::end_since`] recognizes cursors that are declared later.
     pub(crate) fn mark(&self) -> u64 {
-        self.declared
+        self.0.declared.load(Ordering::Relaxed)
     }
 
     /// Closes all cursors that were declared after a mark.
-    pub(crate) fn end_since(&mut self, mark: u64) {
-        self.by_name.retain(|_, cursor| cursor.number <= mark);
+    pub(crate) fn end_since(&self, mark: u64) {
+        self.by_name().retain(|_, cursor| cursor.number <= mark);
     }
 
     /// Reads all rows of cursors that outlive the transaction, since their snapshot ends with it.
-    pub(crate) async fn hold(&mut self) -> Result<(), SqlError> {
-        for cursor in self.by_name.values().filter(|cursor| cursor.holds && !cursor.is_committed) {
+    pub(crate) async fn hold(&self) -> Result<(), SqlError> {
+        let held: Vec<_> =
+            self.by_name().values().filter(|cursor| cursor.holds && !cursor.is_committed).cloned().collect();
+        for cursor in held {
             cursor.rows.lock().await.hold().await?;
         }
         Ok(())
     }
 
+    /// Lets a cursor outlive transactions, until the client's request ends.
+    pub(crate) async fn pin(&self, name: &str) -> Result<(), SqlError> {
+        self.find(name)?.rows.lock().await.hold().await?;
+        self.by_name().get_mut(name).ok_or_else(|| missing(name))?.is_pinned = true;
+        Ok(())
+    }
+
     /// Closes the cursors of a transaction that ended. Cursors WITH HOLD stay if it committed.
-    pub(crate) fn end(&mut self, committed: bool) {
-        self.by_name.retain(|_, cursor| {
+    pub(crate) fn end(&self, committed: bool) {
+        self.by_name().retain(|_, cursor| {
             cursor.is_committed |= committed && cursor.holds;
-            cursor.is_committed
+            cursor.is_committed || cursor.is_pinned
         });
     }
 
-    fn find(&self, name: &str) -> Result<&SqlCursor, SqlError> {
-        self.by_name.get(name).ok_or_else(|| missing(name))
+    /// Closes the cursors of interrupted loops, and of functions whose statement needed no transaction.
+    pub(crate) fn end_request(&self, is_in_transaction: bool) {
+        self.by_name().retain(|_, cursor| !cursor.is_pinned && (cursor.is_committed || is_in_transaction));
+    }
+
+    /// Checks the name for a routine's cursor, or chooses one.
+    pub(crate) fn free_name(&self, wanted: Option<String>) -> Result<String, SqlError> {
+        let unnamed = || format!("<unnamed portal {}>", self.0.unnamed_count.fetch_add(1, Ordering::Relaxed) + 1);
+        let name = wanted.unwrap_or_else(unnamed);
+        if self.by_name().contains_key(&name) {
+            return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")));
+        }
+        Ok(name)
+    }
+
+    /// Adds a cursor over the result of a query, which `stop` cancels.
+    pub(crate) fn open(
+        &self,
+        name: &str,
+        (columns, schema, source): (Vec<OutputColumn>, SchemaRef, RowStream),
+        stop: CancellationToken,
+        scrolls: bool,
+        pool: &Arc<dyn MemoryPool>,
+    ) {
+        let cursor = self.new_cursor(columns, schema, CursorRows::new(source, stop, scrolls, pool));
+        self.by_name().insert(name.to_owned(), cursor);
+    }
+
+    fn new_cursor(&self, columns: Vec<OutputColumn>, schema: SchemaRef, rows: CursorRows) -> SqlCursor {
+        let number = self.0.declared.fetch_add(1, Ordering::Relaxed) + 1;
+        let rows = Arc::new(Mutex::new(rows));
+        SqlCursor { columns, schema, holds: false, is_committed: false, is_pinned: false, number, rows, _listed: None }
+    }
+
+    fn find(&self, name: &str) -> Result<SqlCursor, SqlError> {
+        let own = self.by_name().get(name).cloned();
+        own.map_or_else(|| self.0.outer.as_ref().ok_or_else(|| missing(name))?.find(name), Ok)
     }
 
     pub(crate) fn columns(&self, name: &str) -> Result<Vec<OutputColumn>, SqlError> {
-        self.find(name).map(|cursor| cursor.columns.clone())
+        self.find(name).map(|cursor| cursor.columns)
     }
 
-    pub(crate) fn close(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
-        match name {
-            None => self.by_name.clear(),
-            Some(name) => drop(self.by_name.remove(name).ok_or_else(|| missing(name))?),
+    pub(crate) fn close(&self, name: Option<&str>) -> Result<Outcome, SqlError> {
+        let Some(name) = name else {
+            self.by_name().clear();
+            return Ok(Outcome::Done { tag: "CLOSE CURSOR ALL".to_owned() });
+        };
+        if self.by_name().remove(name).is_none() {
+            return self.0.outer.as_ref().ok_or_else(|| missing(name))?.close(Some(name));
         }
-        let tag = if name.is_none() { "CLOSE CURSOR ALL" } else { "CLOSE CURSOR" };
-        Ok(Outcome::Done { tag: tag.to_owned() })
+        Ok(Outcome::Done { tag: "CLOSE CURSOR".to_owned() })
     }
 }
 
@@ -110,25 +199,27 @@ impl Session {
                 "DECLARE CURSOR can only be used in transaction blocks",
             ));
         }
-        if self.cursors.by_name.contains_key(name) {
+        if self.cursors.by_name().contains_key(name) {
             return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
-        let schema = plan.schema();
         // The query runs longer than this statement, so it needs a cancellation token of its own.
         let stop = CancellationToken::new();
+        self.code.detach_host(&stop);
+        let planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+        self.code.attach_host();
+        let PlannedQuery { columns, plan, .. } = planned?;
+        let schema = plan.schema();
         let source = start(plan, &self.gateway, &stop)?;
         let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
         let is_committed = self.transaction.is_none();
         if is_committed {
             cancellable(cancel, rows.hold()).await?;
         }
-        self.cursors.declared += 1;
-        let (number, rows) = (self.cursors.declared, Arc::new(Mutex::new(rows)));
         let kind = KeptKind::Cursor { holds: *holds, scrolls: *scrolls };
         let _listed = self.present.as_ref().map(|present| present.list(name, kind));
-        let cursor = SqlCursor { columns, schema, holds: *holds, is_committed, number, rows, _listed };
-        self.cursors.by_name.insert(name.clone(), cursor);
+        let cursor =
+            SqlCursor { holds: *holds, is_committed, _listed, ..self.cursors.new_cursor(columns, schema, rows) };
+        self.cursors.by_name().insert(name.clone(), cursor);
         Ok(Outcome::Done { tag: "DECLARE CURSOR".to_owned() })
     }
 
@@ -139,13 +230,11 @@ impl Session {
         moves: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let cursor = self.cursors.find(name)?;
-        let rows = Arc::clone(&cursor.rows);
+        let SqlCursor { columns, schema, rows, .. } = self.cursors.find(name)?;
         if moves {
             let passed = cancellable(cancel, pass(rows, direction)).await?;
             return Ok(Outcome::Done { tag: format!("MOVE {passed}") });
         }
-        let (columns, schema) = (cursor.columns.clone(), Arc::clone(&cursor.schema));
         Ok(Outcome::Rows { columns, schema, rows: fetched(rows, direction), tag: "FETCH" })
     }
 }

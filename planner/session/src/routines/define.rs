@@ -2,28 +2,31 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::routines::datum::{self, Datum};
+use meridian_planner_catalog::routines::function::pattern_of;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::is_built_in;
+use meridian_planner_plpgsql::cache::RoutineBody;
+use meridian_planner_plpgsql::frame::CallFrame;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::parse::parse;
-use meridian_planner_syntax::routines::routine::{Parameter, Routine, RoutineName};
+use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine, RoutineName};
 use meridian_planner_syntax::routines::statement::{Definition, RoutineChange};
-use meridian_planner_syntax::statement::Statement;
-use meridian_proto::ColumnId;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{
     DUPLICATE_FUNCTION, INVALID_FUNCTION_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
     UNDEFINED_TABLE, WARNING, WRONG_OBJECT_TYPE,
 };
+use meridian_proto::{ColumnId, SqlType};
 
 use super::dependents::{is_called_by_name, qualify_calls};
-use super::frame::Frame;
-use super::state::Body;
+use super::executor::interpreter;
 use crate::session::Session;
 
 impl Session {
@@ -85,33 +88,32 @@ impl Session {
             self.notice("WARNING", WARNING, message);
         }
         if self.settings().is_on("check_function_bodies") {
-            self.check_body(&callee).await?;
+            self.check_body(&callee)?;
         }
         Ok(())
     }
 
     /// Checks the syntax of a body, and the last query of one in SQL.
-    async fn check_body(&mut self, callee: &Arc<Callee>) -> Result<(), SqlError> {
-        let Body::Sql(statements) = Body::parse(&callee.routine)? else { return Ok(()) };
-        let (frame, mut last) = (Frame::of_call(callee, callee.types.iter().map(Datum::null).collect()), None);
-        for sql in &statements {
-            last = self
-                .filled(&frame, sql)
-                .and_then(|text| parse(&text))
-                .map_err(|error| SqlError { position: None, ..error })?
-                .pop();
-        }
-        // Earlier statements and the routine's own settings may change what the names mean.
-        let is_alone = statements.len() == 1 && callee.routine.settings.is_empty();
-        let Some(Statement::Query(query)) = last.filter(|_| is_alone) else { return Ok(()) };
-        match self.describe_query(&*query.tree()?, &[]).await {
-            Ok((_, columns))
+    fn check_body(&mut self, callee: &Arc<Callee>) -> Result<(), SqlError> {
+        let RoutineBody::Sql(statements) = RoutineBody::parse(&callee.routine)? else { return Ok(()) };
+        let mut interpreter = interpreter(self);
+        statements.iter().try_for_each(|sql| interpreter.parsed(sql).map(drop)).map_err(SqlError::without_place)?;
+        // Earlier statements, the routine's own settings and the types of a call may change what the names mean.
+        let ([query], [], false) = (statements.as_slice(), callee.routine.settings.as_slice(), callee.is_polymorphic())
+        else {
+            return Ok(());
+        };
+        match interpreter.describe(&CallFrame::of_call(callee, callee.types.iter().map(Datum::null).collect()), query) {
+            Ok(Some(columns)) if matches!(columns.as_slice(), [Field { of: Type::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
+                Ok(())
+            }
+            Ok(Some(columns))
                 if let Declared::Value(of) = &callee.result
                     && of.fields().is_some_and(|all| all.len() == columns.len()) =>
             {
                 Ok(())
             }
-            Ok((_, columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
+            Ok(Some(columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
                 Err(invalid("return type mismatch: the function's query has another number of columns"))
             }
             Err(error) if [UNDEFINED_TABLE, UNDEFINED_COLUMN].contains(&error.sqlstate.as_str()) => {
@@ -211,6 +213,7 @@ fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, 
         _ => {}
     }
     let callee = catalog.resolve_types(0, routine)?;
+    check_pseudo_types(&callee, catalog)?;
     match callee.result {
         Declared::Record => {
             Err(SqlError::unsupported("RETURNS record needs OUT parameters").with_hint("Use RETURNS TABLE."))
@@ -238,6 +241,35 @@ fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
         if parameter.is_input() && parameter.default.is_none() && earlier.iter().any(|other| other.default.is_some()) {
             return Err(invalid("input parameters after one with a default value must also have defaults"));
         }
+    }
+    Ok(())
+}
+
+fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let mut families = Vec::new();
+    let mut has_variadic = false;
+    let all = callee.routine.parameters.iter().zip(&callee.types);
+    for (parameter, declared) in all.filter(|(parameter, _)| parameter.is_input() || callee.routine.is_procedure) {
+        if std::mem::replace(&mut has_variadic, parameter.mode == Mode::Variadic) {
+            return Err(invalid("VARIADIC parameter must be the last input parameter"));
+        }
+        let pattern = pattern_of(declared, parameter.mode, &Enums::default());
+        let pattern = pattern.ok_or_else(|| invalid("VARIADIC parameter must be an array"))?;
+        families.extend(pattern.family().filter(|_| parameter.is_input()));
+    }
+    let results = callee.columns().into_iter().map(|(_, result)| result).collect::<Vec<_>>();
+    if results.iter().filter_map(|result| result.polymorphic()?.family()).any(|family| !families.contains(&family)) {
+        return Err(invalid("cannot determine result data type")
+            .with_detail("A polymorphic result needs a polymorphic input of the same family."));
+    }
+    // The last release cannot resolve these signatures (R43).
+    let is_new = |declared: &datum::Type| {
+        declared.polymorphic().is_some()
+            || declared.name.as_deref() == Some(CatalogType::Refcursor.name())
+            || matches!(&declared.sql, SqlType::Array(element) if element.record().is_some_and(|row| row.oid == 0))
+    };
+    if has_variadic || callee.types.iter().chain(&results).any(is_new) {
+        catalog.view.cluster_version().require(ClusterVersion::SECOND, "a routine with this signature")?;
     }
     Ok(())
 }

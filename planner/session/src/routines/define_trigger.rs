@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::names::with_field_renamed;
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::routines::routine::RoutineName;
 use meridian_planner_syntax::routines::statement::TriggerChange;
 use meridian_planner_syntax::routines::trigger::CreateTrigger;
-use meridian_planner_syntax::trees::parse_query_text;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::table_lock::LockMode;
 
 use super::dependents::qualify_calls;
-use super::frame::{Frame, Variable};
+use super::executor::interpreter;
 use crate::ddl::named_column;
 use crate::dml::constraint_checker::has_references;
 use crate::session::Session;
@@ -56,7 +56,7 @@ impl Session {
             qualify_calls(catalog, text);
             *text = catalog.with_type_paths(text);
         }
-        self.check_condition(&trigger, &table, catalog).await?;
+        self.check_condition(&trigger, &table, catalog)?;
         if let Some(text) = &mut trigger.condition {
             // Released versions accept subqueries here, which a condition of a table cannot have.
             *text = self.planning(catalog).condition_with_fixed_times(text, &table).unwrap_or_else(|_| text.clone());
@@ -69,7 +69,7 @@ impl Session {
         }
     }
 
-    async fn check_condition(
+    fn check_condition(
         &mut self,
         trigger: &Trigger,
         table: &Table,
@@ -77,19 +77,19 @@ impl Session {
     ) -> Result<(), SqlError> {
         let Some(condition) = trigger.condition.as_deref().map(Sql::expression) else { return Ok(()) };
         let frame = rows_frame(table, catalog)?;
-        for placeholder in self.placeholders(&frame, &condition)?.iter() {
-            let (row, event) =
-                [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)][placeholder.reference.variable];
-            if trigger.fires_on(event) || !trigger.is_for_rows {
+        let mut interpreter = interpreter(self);
+        let names = &interpreter.parsed(&condition)?.names;
+        for (row, event) in [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)] {
+            let is_named = names.iter().any(|name| name[0] == row.to_ascii_lowercase());
+            if is_named && (trigger.fires_on(event) || !trigger.is_for_rows) {
                 return Err(SqlError::new(
                     INVALID_OBJECT_DEFINITION,
                     format!("this trigger's WHEN condition cannot reference {row} values"),
                 ));
             }
         }
-        let query = parse_query_text(&self.filled(&frame, &condition)?)?;
-        match self.describe_query(&query, &[]).await?.1.as_slice() {
-            [column] if column.sql_type == SqlType::Bool => Ok(()),
+        match interpreter.describe(&frame, &condition).map_err(SqlError::without_place)?.as_deref() {
+            Some([column]) if column.of == Type::Bool => Ok(()),
             _ => Err(SqlError::new(DATATYPE_MISMATCH, "argument of WHEN must be type boolean")),
         }
     }
@@ -166,21 +166,7 @@ impl Session {
             let mut trigger = old.clone();
             trigger.columns.iter_mut().filter(|name| *name == from).for_each(|name| to.clone_into(name));
             if let Some(condition) = &mut trigger.condition {
-                let (sql, frame) = (Sql::expression(condition), rows_frame(table, &catalog)?);
-                let start = sql.text.len() - condition.len();
-                for placeholder in self
-                    .placeholders(&frame, &sql)?
-                    .iter()
-                    .rev()
-                    .filter(|placeholder| placeholder.reference.field.as_deref() == Some(from))
-                {
-                    let renamed = format!(
-                        "{}.{}",
-                        frame.variables[placeholder.reference.variable].names[0],
-                        quote_identifier(to)
-                    );
-                    condition.replace_range(placeholder.range.start - start..placeholder.range.end - start, &renamed);
-                }
+                *condition = with_field_renamed(condition, from, to)?;
             }
             if trigger != *old {
                 found.push(stored(object.oid, trigger, table));
@@ -190,10 +176,10 @@ impl Session {
     }
 }
 
-fn rows_frame(table: &Table, catalog: &StatementCatalog) -> Result<Frame, SqlError> {
+fn rows_frame(table: &Table, catalog: &StatementCatalog) -> Result<CallFrame, SqlError> {
     let fields = catalog.fields_of_table(table)?;
-    let variables = ["old", "new"].map(|name| Variable::new(name, Declared::Row(Arc::clone(&fields))));
-    Ok(Frame { variables: variables.into(), ..Frame::default() })
+    let variables = ["old", "new"].map(|name| FrameVariable::new(name, Declared::Row(Arc::clone(&fields))));
+    Ok(CallFrame { variables: variables.into(), ..CallFrame::default() })
 }
 
 fn find(catalog: &StatementCatalog, table: &Table, name: &str) -> Option<u32> {

@@ -6,6 +6,8 @@ use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::statement_text::split;
 use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
+use meridian_planner_plpgsql::frame::{CallFrame, ResultRows, VariableValue};
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::NodeId;
@@ -15,29 +17,32 @@ use meridian_proto::sqlstate::{
     INVALID_PARAMETER_VALUE, QUERY_CANCELED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
 
-use super::frame::{Frame, Rows, Value};
-use crate::session::Session;
+use super::executor::{RoutineExecutor, interpreter};
 
 /// Errors for objects that exist. Scripts create an object on the access node, and then again on the data nodes.
 const DUPLICATES: [&str; 4] = [DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE, DUPLICATE_FUNCTION];
 
-impl Session {
+impl RoutineExecutor<'_> {
     /// The procedure fails at the first error. The function returns results and errors as rows.
-    pub(super) async fn distributed_exec(&mut self, frame: &mut Frame, is_procedure: bool) -> Result<(), SqlError> {
-        let [query, names, transactional] = [0, 1, 2].map(|place| self.scalar_of(frame.variables[place].value.clone()));
+    pub(super) async fn distributed_exec(
+        &mut self,
+        arguments: &[Datum],
+        is_procedure: bool,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let [query, names, transactional] = [0, 1, 2].map(|place| &arguments[place]);
+        let mut returned = Vec::new();
         let script = query.shown(&Format::default()).unwrap_or_default();
-        let statements = self.parse(&script)?;
+        let statements = self.session.parse(&script)?;
         if statements.is_empty() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
         }
-        if !transactional.is_true() && self.open_mut()?.is_block() {
+        if !transactional.is_true() && self.session.open_mut()?.is_block() {
             return Err(SqlError::new(
                 ACTIVE_SQL_TRANSACTION,
                 "distributed_exec cannot run inside a transaction block",
             ));
         }
-        self.code.level.may_commit = false;
-        let nodes = self.listed_nodes(&names)?;
+        let nodes = self.listed_nodes(names)?;
         let is_partial = nodes.len() < self.listed_nodes(&Datum::text(None))?.len();
         if is_partial
             && statements.iter().any(|of| matches!(of, Statement::Truncate { .. } | Statement::DropTable { .. }))
@@ -47,33 +52,42 @@ impl Session {
         for (statement, text) in statements.iter().zip(split(&script, statements.len())) {
             let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
             // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.
-            let snapshot =
-                if targets.len() > 1 { Some(self.statement_snapshot(&self.code.cancel()).await?) } else { None };
+            let snapshot = if targets.len() > 1 {
+                Some(self.session.statement_snapshot(&self.session.code.cancel()).await?)
+            } else {
+                None
+            };
             for target in targets {
-                self.end_run(false).await?;
-                let open = self.open_mut()?;
+                self.session.end_run(false).await?;
+                let open = self.session.open_mut()?;
                 let (mark, before) = (open.mark(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));
-                self.code.level.node = target.map(|(id, _)| *id);
-                let result = self.run_nested(statement, text).await;
-                self.open_mut()?.pin(before);
-                self.code.level.node = None;
+                self.session.code.level.node = target.map(|(id, _)| *id);
+                let result = match self
+                    .run_nested(NestedStatement { statement, text, variables: &VariableValues::default() })
+                    .await
+                {
+                    Ok(outcome) => interpreter(self.session).collect(outcome).await,
+                    Err(error) => Err(error),
+                };
+                self.session.open_mut()?.pin(before);
+                self.session.code.level.node = None;
                 if result.is_err() {
-                    self.go_back(mark).await?;
+                    self.session.go_back(mark).await?;
                 }
                 let node = target.map(|(_, name)| name.as_str());
                 if is_procedure {
                     self.tell_result(node, result)?
                 } else {
-                    self.return_result(frame, node, result).await?
+                    returned.extend(self.result_rows(node, result).await?)
                 }
             }
         }
-        Ok(())
+        Ok(returned)
     }
 
     fn listed_nodes(&self, names: &Datum) -> Result<Vec<(NodeId, String)>, SqlError> {
-        let view = self.gateway.cluster.catalog.current();
+        let view = self.session.gateway.cluster.catalog.current();
         let mut nodes: Vec<_> = view
             .nodes()
             .filter(|node| node.role != NodeRole::Access)
@@ -100,7 +114,7 @@ impl Session {
             Statement::Explain { statement, .. } => self.runs_by_node(statement),
             Statement::Query(_) => true,
             Statement::Change(change) => {
-                let catalog = self.current_catalog();
+                let catalog = self.session.current_catalog();
                 change
                     .tables
                     .iter()
@@ -111,45 +125,47 @@ impl Session {
         }
     }
 
-    fn tell_result(&mut self, node: Option<&str>, result: Result<Rows, SqlError>) -> Result<(), SqlError> {
+    fn tell_result(&mut self, node: Option<&str>, result: Result<ResultRows, SqlError>) -> Result<(), SqlError> {
         match (node, result) {
-            (Some(node), Ok(rows)) => self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag)),
+            (Some(node), Ok(rows)) => {
+                self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag))
+            }
             (Some(node), Err(error)) => {
                 return Err(SqlError { message: format!("[{node}]: {}", error.message), position: None, ..error });
             }
-            (None, Err(error)) => {
-                self.skip_if(DUPLICATES.contains(&error.sqlstate.as_str()), SqlError { position: None, ..error })?
-            }
+            (None, Err(error)) => self
+                .session
+                .skip_if(DUPLICATES.contains(&error.sqlstate.as_str()), SqlError { position: None, ..error })?,
             (None, Ok(_)) => {}
         }
         Ok(())
     }
 
-    async fn return_result(
+    async fn result_rows(
         &mut self,
-        frame: &mut Frame,
         node: Option<&str>,
-        result: Result<Rows, SqlError>,
-    ) -> Result<(), SqlError> {
+        result: Result<ResultRows, SqlError>,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
         let rows = match result {
             Ok(rows) => rows,
             Err(error) if [QUERY_CANCELED, SERIALIZATION_FAILURE].contains(&error.sqlstate.as_str()) => {
                 return Err(error);
             }
             Err(error) => {
-                return self.return_rows(
-                    frame,
+                return Ok(vec![
                     [node, None, None, Some(&error.sqlstate), Some(&error.message)].map(Datum::text).into(),
-                );
+                ]);
             }
         };
         let (to_json, count) = (Sql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
+        let mut returned = Vec::new();
         for row in 0..count.max(1) {
-            let mut values = Frame::default();
-            values.declare("r", Value::Record(rows.record(row)));
-            let json = if row < count { self.evaluate_text(&values, &to_json).await? } else { None };
-            self.return_rows(frame, [node, Some(&rows.tag), json.as_deref(), None, None].map(Datum::text).into())?;
+            let mut values = CallFrame::default();
+            values.declare("r", VariableValue::Record(rows.record(row)));
+            let json =
+                if row < count { interpreter(self.session).evaluate_text(&values, &to_json).await? } else { None };
+            returned.push([node, Some(&rows.tag), json.as_deref(), None, None].map(Datum::text).into());
         }
-        Ok(())
+        Ok(returned)
     }
 }

@@ -28,7 +28,9 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, block_in_place};
 use tokio_util::sync::CancellationToken;
 
-use super::state::{Borrower, Caller, SessionHost};
+use super::executor::RoutineExecutor;
+use super::state::{Borrower, Caller, Code, SessionHost};
+use crate::query::cursors::Cursors;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
@@ -74,8 +76,17 @@ impl Host for SessionHost {
         let limits = Limits { cancel: caller.cancel.clone(), deadline: None, pool };
         let work = async {
             match borrower {
-                Some(borrower) => borrower.lock().await.as_mut().ok_or_else(canceled)?.call_all(calls, false).await,
-                None => self.reader(caller, catalog, environment).call_all(calls, false).await,
+                Some(borrower) => {
+                    RoutineExecutor::new(borrower.lock().await.as_mut().ok_or_else(canceled)?)
+                        .call_all(calls, false)
+                        .await
+                }
+                None => {
+                    let mut reader = self.reader(caller, catalog, environment);
+                    let results = RoutineExecutor::new(&mut reader).call_all(calls, false).await?;
+                    reader.cursors.pass_outward();
+                    Ok(results)
+                }
             }
         };
         block_in_place(|| Handle::current().block_on(limits.run(pin!(work))))
@@ -88,8 +99,11 @@ impl SessionHost {
         let mut settings = environment.settings().clone();
         settings.assign("role", Some(environment.user.clone()), true);
         settings.assign("transaction_read_only", Some("on".to_owned()), true);
-        let mut session =
-            self.session(caller, &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() });
+        let mut session = self.session(
+            caller,
+            self.cursors.nested(),
+            &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() },
+        );
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
         // The source has the snapshot and the transaction's own rows.
         let snapshot = StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command };
@@ -100,10 +114,12 @@ impl SessionHost {
         session
     }
 
-    fn session(&self, caller: Caller, environment: &Environment) -> Session {
+    fn session(&self, caller: Caller, cursors: Cursors, environment: &Environment) -> Session {
         let (user, database) = (environment.session_user.clone(), environment.database.clone());
         let mut session =
             Session::with_settings(Arc::clone(&self.gateway), user, database, Arc::clone(&environment.settings));
+        session.code = Code::new(&self.gateway, &cursors);
+        session.cursors = cursors;
         (session.pid, session.notices, session.code.level) =
             (environment.pid, Arc::clone(&environment.notices), caller.level);
         session.code.host.caller().cancel = caller.cancel;
@@ -182,7 +198,7 @@ impl Session {
     pub(super) fn split(&mut self) -> Session {
         self.share_transaction();
         let caller = Caller { cancel: self.code.cancel(), level: self.code.level.clone(), ..Caller::default() };
-        let mut other = self.code.host.session(caller, &self.environment());
+        let mut other = self.code.host.session(caller, self.cursors.clone(), &self.environment());
         other.transaction = self.transaction.as_ref().map(OpenTransaction::stand_in);
         std::mem::swap(&mut self.transaction, &mut other.transaction);
         (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
@@ -201,7 +217,7 @@ impl Session {
 }
 
 /// Reads all rows, within the memory of statements.
-pub(super) async fn collect(mut rows: RowStream, memory: &MemoryReservation) -> Result<Vec<RecordBatch>, SqlError> {
+async fn collect(mut rows: RowStream, memory: &MemoryReservation) -> Result<Vec<RecordBatch>, SqlError> {
     let mut batches = Vec::new();
     while let Some(batch) = rows.try_next().await? {
         memory.try_grow(batch_bytes(&batch))?;

@@ -2,19 +2,19 @@
 //! names nothing but other tables that lead nowhere else.
 
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::routines::reach::{Reach, statements_of};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::Trigger;
 
-use super::state::Body;
 use crate::ddl::constraints::referring;
 
 /// Whether a trigger or its condition may read or write a table.
 pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {
-    let body = catalog.callee_by_oid(trigger.function).and_then(|callee| Body::parse(&callee.routine));
-    let Ok(Body::Program(program)) = body else { return true };
+    let body = catalog.callee_by_oid(trigger.function).and_then(|callee| RoutineBody::parse(&callee.routine));
+    let Ok(RoutineBody::Program(program)) = body else { return true };
     let Some(statements) = statements_of(&program.block) else { return true };
     let condition = trigger.condition.as_deref().map(Sql::expression);
     statements.into_iter().chain(&condition).any(|sql| {

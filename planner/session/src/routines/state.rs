@@ -1,22 +1,17 @@
 //! A session's state while code runs, and the bounds between a statement and those that its code executes.
 
-use std::collections::{HashMap, HashSet};
+use std::any::Any;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
-use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
-use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::routines::callee::Declared;
-use meridian_planner_catalog::routines::datum::Type;
 use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
 use meridian_planner_physical::source::FragmentSource;
-use meridian_planner_syntax::routines::program::{Program, Sql};
-use meridian_planner_syntax::routines::template::Placeholder;
+use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
@@ -26,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
 use crate::dml::constraint_checker::StatementParts;
+use crate::query::cursors::{Cursors, WeakCursors};
 use crate::query::explain::Watched;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -34,14 +30,14 @@ use crate::transaction::savepoints::Mark;
 
 /// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
 const DEPTH_MAX: usize = 50;
-/// Free stack for each statement of a routine. The limits of statements are made for the 32 MiB of a node's threads.
-const STACK_BYTES_MIN: usize = 26 << 20;
 
 pub(crate) struct Code {
     pub(super) host: Arc<SessionHost>,
+    /// The hosts that wait while the queries of cursors start.
+    detached_hosts: Vec<Arc<SessionHost>>,
     pub(super) level: Level,
     pub(super) running: Running,
-    pub(super) cache: Cache,
+    pub(super) cache: RoutineCaches,
     /// Source of the calling statement, in a session that only reads for a function.
     pub(super) source: Option<Arc<dyn FragmentSource>>,
 }
@@ -62,6 +58,8 @@ pub(super) struct Level {
     pub pending: Vec<(TableId, Option<Arc<HashSet<u128>>>)>,
     /// The data node to whose chunks `distributed_exec` limits the statement.
     pub node: Option<NodeId>,
+    /// The scope of the running statement, as its environment holds it.
+    pub variables: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 /// State of the innermost running statement.
@@ -90,25 +88,11 @@ pub(super) struct Firing {
     pub queued_bytes: usize,
 }
 
-/// Parsed and compiled code. It depends on the catalog, the settings and the transaction's start.
 #[derive(Default)]
-pub(super) struct Cache {
-    pub bodies: HashMap<u32, Arc<Body>>,
-    pub placeholders: HashMap<u64, Arc<[Placeholder]>>,
-    pub types: HashMap<(u32, String), Declared>,
-    /// Expressions by scope and text; `None` for one that needs a query.
-    pub expressions: HashMap<(u32, String), Option<Arc<Compiled>>>,
-}
-
-pub(super) enum Body {
-    Sql(Vec<Sql>),
-    Program(Program),
-}
-
-pub(super) struct Compiled {
-    pub expr: Arc<dyn PhysicalExpr>,
-    pub schema: SchemaRef,
-    pub of: Type,
+pub(super) struct RoutineCaches {
+    /// The cache of each [`Level::scope`].
+    pub by_scope: BTreeMap<u32, RoutineCache>,
+    pub set_config_count: u64,
 }
 
 /// A session that holds the transaction of another one, while that one waits for a plan.
@@ -118,6 +102,7 @@ pub(super) type Borrower = tokio::sync::Mutex<Option<Session>>;
 pub(super) struct SessionHost {
     pub gateway: Arc<GatewayContext>,
     pub expects_writes: AtomicBool,
+    pub cursors: WeakCursors,
     caller: Mutex<Caller>,
 }
 
@@ -137,6 +122,16 @@ pub(super) struct Suspended {
     watched: Watched,
 }
 
+impl RoutineCaches {
+    pub fn invalidate(&mut self) {
+        self.by_scope.values_mut().for_each(RoutineCache::invalidate);
+    }
+
+    fn end_statement(&mut self) {
+        if RoutineCache::are_small(self.by_scope.values()) { self.invalidate() } else { self.by_scope.clear() }
+    }
+}
+
 impl SessionHost {
     pub fn caller(&self) -> MutexGuard<'_, Caller> {
         self.caller.lock().unwrap_or_else(PoisonError::into_inner)
@@ -144,13 +139,19 @@ impl SessionHost {
 }
 
 impl Code {
-    pub(crate) fn new(gateway: &Arc<GatewayContext>) -> Self {
-        let host = SessionHost { gateway: Arc::clone(gateway), expects_writes: false.into(), caller: Mutex::default() };
+    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &Cursors) -> Self {
+        let host = SessionHost {
+            gateway: Arc::clone(gateway),
+            expects_writes: false.into(),
+            cursors: cursors.downgrade(),
+            caller: Mutex::default(),
+        };
         Self {
             host: Arc::new(host),
+            detached_hosts: Vec::new(),
             level: Level::default(),
             running: Running::default(),
-            cache: Cache::default(),
+            cache: RoutineCaches::default(),
             source: None,
         }
     }
@@ -158,6 +159,8 @@ impl Code {
     /// Forgets code that an error or a dropped future has left half-way.
     pub(crate) fn reset(&mut self) {
         (self.level, self.running, self.cache) = Default::default();
+        self.detached_hosts.truncate(1);
+        self.attach_host();
         *self.host.caller() = Caller::default();
     }
 
@@ -211,6 +214,28 @@ impl Code {
         self.host.caller().cancel.clone()
     }
 
+    pub(crate) fn variables(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.level.variables.clone()
+    }
+
+    /// Gives the next plans a host of their own. The functions in a cursor's query outlast its statement, and must not
+    /// get the token or the transaction of a later one.
+    pub(crate) fn detach_host(&mut self, stop: &CancellationToken) {
+        let host = SessionHost {
+            gateway: Arc::clone(&self.host.gateway),
+            expects_writes: false.into(),
+            cursors: WeakCursors::default(),
+            caller: Mutex::new(Caller { cancel: stop.clone(), level: self.level.clone(), ..Caller::default() }),
+        };
+        self.detached_hosts.push(std::mem::replace(&mut self.host, Arc::new(host)));
+    }
+
+    pub(crate) fn attach_host(&mut self) {
+        if let Some(host) = self.detached_hosts.pop() {
+            self.host = host;
+        }
+    }
+
     /// Shows the current level to the functions in plans.
     pub(super) fn publish(&self) {
         self.host.caller().level.clone_from(&self.level);
@@ -252,7 +277,7 @@ impl Session {
             result = Box::pin(self.fire_at_end()).await.and(result);
         }
         if self.code.level.depth == 0 {
-            self.code.cache = Cache::default();
+            self.code.cache.end_statement();
         }
         if std::mem::take(&mut self.code.running).owns_transaction {
             self.end_implicit(result.is_ok()).await?;
@@ -320,11 +345,4 @@ pub(super) fn changes_rows(statement: &Statement) -> bool {
         return options.analyze && changes_rows(statement);
     }
     matches!(statement, Statement::Insert(_) | Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_))
-}
-
-/// Polls a future on a new stack when nested code has used much of the current one.
-pub(super) fn with_stack<'a, T: 'a>(mut work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
-    Box::pin(std::future::poll_fn(move |context| {
-        stacker::maybe_grow(STACK_BYTES_MIN, 2 * STACK_BYTES_MIN, || work.as_mut().poll(context))
-    }))
 }

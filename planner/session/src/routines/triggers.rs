@@ -13,6 +13,8 @@ use meridian_planner_binder::statement::{BoundChange, BoundInsert};
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_plpgsql::call::joined;
+use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
@@ -21,8 +23,7 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, TRIGGERED_DATA_CHANGE_VIOLATION};
 use meridian_proto::{SqlType, TableId};
 
-use super::frame::{Frame, Record, Value, Variable};
-use super::invoke::joined;
+use super::executor::interpreter;
 use super::reach::may_reach;
 use super::state::Firing;
 use crate::ddl::alter_column::computed_from;
@@ -57,7 +58,7 @@ struct Armed {
     callee: Arc<Callee>,
     condition: Option<Sql>,
     /// OLD, NEW and the variables that describe the trigger.
-    variables: Vec<Variable>,
+    variables: Vec<FrameVariable>,
 }
 
 /// Which rows BEFORE triggers have let pass, with their old and new versions.
@@ -383,25 +384,25 @@ impl Session {
     async fn fire_row(
         &mut self,
         triggers: &[Armed],
-        old: Record,
-        mut new: Record,
+        old: RecordValue,
+        mut new: RecordValue,
         decides: bool,
     ) -> Result<Option<Vec<Datum>>, SqlError> {
         for Armed { callee, condition, variables } in triggers {
             let mut frame =
-                Frame { callee: Some(Arc::clone(callee)), variables: variables.clone(), ..Frame::default() };
+                CallFrame { callee: Some(Arc::clone(callee)), variables: variables.clone(), ..CallFrame::default() };
             (frame.variables[0].value, frame.variables[1].value) =
-                (Value::Record(old.clone()), Value::Record(new.clone()));
-            if !self.holds_if_any(&frame, condition.as_ref()).await? {
+                (VariableValue::Record(old.clone()), VariableValue::Record(new.clone()));
+            if !interpreter(self).holds_if_any(&frame, condition.as_ref()).await? {
                 continue;
             }
             self.code.level.trigger_depth += 1;
-            self.run_routine(callee, &mut frame).await?;
+            interpreter(self).run_routine(callee, &mut frame).await?;
             self.code.level.trigger_depth -= 1;
             match frame.rows.pop() {
                 None if decides => return Ok(None),
                 Some(row) if decides && !new.is_null => {
-                    new.values = self.convert_row(row, new.fields.iter().map(|(_, of)| of))?
+                    new.values = interpreter(self).convert_row(row, new.fields.iter().map(|(_, of)| of))?
                 }
                 _ => {}
             }
@@ -521,22 +522,22 @@ fn all_passed(gone: RecordBatch, come: RecordBatch) -> Passed {
     (vec![true; gone.num_rows().max(come.num_rows())].into(), gone, come)
 }
 
-fn record(fields: &Fields, rows: Option<&RecordBatch>, row: usize) -> Record {
-    let Some(rows) = rows.filter(|rows| row < rows.num_rows()) else { return Record::null(fields) };
+fn record(fields: &Fields, rows: Option<&RecordBatch>, row: usize) -> RecordValue {
+    let Some(rows) = rows.filter(|rows| row < rows.num_rows()) else { return RecordValue::null(fields) };
     let values = fields
         .iter()
         .zip(rows.columns())
         .map(|((_, of), values)| Datum { values: values.slice(row, 1), of: of.clone() });
-    Record { fields: Arc::clone(fields), values: values.collect(), is_null: false, of: None }
+    RecordValue { fields: Arc::clone(fields), values: values.collect(), is_null: false, of: None }
 }
 
-fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &Fields) -> Vec<Variable> {
-    let text = |name, text: &str| Variable::scalar(name, Datum::text(Some(text)));
+fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &Fields) -> Vec<FrameVariable> {
+    let text = |name, text: &str| FrameVariable::scalar(name, Datum::text(Some(text)));
     let arguments =
         SingleRowListArrayBuilder::new(Arc::new(StringArray::from(trigger.arguments.clone()))).build_list_array();
     vec![
-        Variable::new("old", Declared::Row(Arc::clone(fields))),
-        Variable::new("new", Declared::Row(Arc::clone(fields))),
+        FrameVariable::new("old", Declared::Row(Arc::clone(fields))),
+        FrameVariable::new("new", Declared::Row(Arc::clone(fields))),
         text("tg_name", &trigger.name),
         text("tg_when", trigger.timing()),
         text("tg_level", trigger.level()),
@@ -544,11 +545,17 @@ fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &
         text("tg_table_name", &table.name),
         text("tg_relname", &table.name),
         text("tg_table_schema", &table.namespace),
-        Variable::scalar("tg_relid", Datum { of: Type::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) }),
-        Variable::scalar("tg_nargs", Datum::integer(trigger.arguments.len() as i32)),
-        Variable::scalar(
-            "tg_argv",
-            Datum { values: Arc::new(arguments), of: SqlType::Array(Box::new(SqlType::Text)).into() },
+        FrameVariable::scalar(
+            "tg_relid",
+            Datum { of: Type::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) },
         ),
+        FrameVariable::scalar("tg_nargs", Datum::integer(trigger.arguments.len() as i32)),
+        FrameVariable {
+            is_zero_based: true,
+            ..FrameVariable::scalar(
+                "tg_argv",
+                Datum { values: Arc::new(arguments), of: SqlType::Array(Box::new(SqlType::Text)).into() },
+            )
+        },
     ]
 }

@@ -104,6 +104,7 @@ mod tests {
             sql_type: SqlType::Int4,
             catalog_type: None,
             enum_oid: None,
+            record_type: None,
             typmod: -1,
             table_oid: 0,
             attnum: 0,

@@ -2,29 +2,13 @@
 
 use std::ops::{ControlFlow, Range};
 
-use sqlparser::ast::{self, Expr, FunctionArg, ObjectName, TableFactor};
+use sqlparser::ast::{self, Expr, ObjectName, TableFactor};
 use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, name};
-use crate::name::{Name, identifier, object_name};
-use crate::statements::hypertable::{argument_expr, argument_name};
+use crate::name::{Name, identifier};
 use crate::tokens::{Cursor, offset_of, tokenize};
 use crate::walk::Walk;
-
-/// A call without the values of its arguments.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CallName {
-    pub name: Name,
-    /// For each argument the name of its parameter; `None` for a positional one.
-    pub arguments: Vec<Option<String>>,
-}
-
-impl CallName {
-    pub(crate) fn new(name: &ObjectName, arguments: &[FunctionArg]) -> Option<Self> {
-        let named = |argument| argument_expr(argument).map(|_| argument_name(argument));
-        Some(Self { name: object_name(name).ok()?, arguments: arguments.iter().map(named).collect::<Option<_>>()? })
-    }
-}
 
 /// Whether a tree calls a function with such a name.
 pub fn calls_any(tree: &impl ast::Visit, is_wanted: &dyn Fn(&str) -> bool) -> bool {
@@ -76,8 +60,4 @@ pub fn calls_in(text: &str) -> Vec<(Range<usize>, Name)> {
         }
     }
     calls
-}
-
-pub(crate) fn arguments_of(arguments: &[FunctionArg]) -> Vec<Expr> {
-    arguments.iter().filter_map(argument_expr).cloned().collect()
 }

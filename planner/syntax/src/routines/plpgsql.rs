@@ -1,5 +1,9 @@
 //! Parses PL/pgSQL (<https://www.postgresql.org/docs/15/plpgsql.html>).
 
+mod cursors;
+
+use std::sync::Arc;
+
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
@@ -7,8 +11,8 @@ use sqlparser::tokenizer::Token;
 
 use super::conditions::sqlstate_of;
 use super::program::{
-    Block, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise, SUBJECT, Source, Sql, Step,
-    Target,
+    Block, CursorDefinition, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise, SUBJECT,
+    Source, Sql, Step, Target,
 };
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::tokens::{Cursor, offset_of, split, tokenize};
@@ -25,7 +29,14 @@ pub fn parse_program(body: &str) -> Result<Program, SqlError> {
     let parsed = interruptible(|| {
         let text = with_ranges(body)?;
         let tokens = tokenize(&text)?;
-        Parser { cursor: Cursor::new(&text, &tokens), around: Vec::new(), depth: 0 }.program()
+        Parser {
+            cursor: Cursor::new(&text, &tokens),
+            around: Vec::new(),
+            depth: 0,
+            declared: Vec::new(),
+            moves_backward: false,
+        }
+        .program()
     });
     // A position in the body would point to a wrong place of the client's statement.
     parsed.map_err(|mut error| match error.position.take() {
@@ -40,6 +51,12 @@ pub fn parse_program(body: &str) -> Result<Program, SqlError> {
 /// The statements of a body in the language SQL.
 pub fn split_statements(body: &str) -> Result<Vec<Sql>, SqlError> {
     Ok(split(interruptible(|| tokenize(body))?).iter().map(|tokens| Sql::statement(text_of(body, tokens))).collect())
+}
+
+/// The name in a type such as `name%TYPE`.
+pub fn variable_of_type(type_name: &str) -> Option<Target> {
+    let (name, _) = type_name.rsplit_once('%').filter(|(_, kind)| kind.trim().eq_ignore_ascii_case("type"))?;
+    target(&mut Cursor::new(name, &tokenize(name).ok()?)).ok()
 }
 
 fn with_ranges(body: &str) -> Result<String, SqlError> {
@@ -61,6 +78,9 @@ struct Parser<'a> {
     /// Labels of the enclosing blocks and loops, and whether they are loops.
     around: Vec<(Option<String>, bool)>,
     depth: usize,
+    /// The variables in scope after the labels of their blocks, and the definitions of the bound cursors among them.
+    declared: Vec<(Target, Option<Arc<CursorDefinition>>)>,
+    moves_backward: bool,
 }
 
 impl Parser<'_> {
@@ -80,7 +100,7 @@ impl Parser<'_> {
         let block = self.block(label)?;
         let _ = self.cursor.eat(&Token::SemiColon);
         self.cursor.expect_end()?;
-        Ok(Program { on_conflict, block })
+        Ok(Program { on_conflict, block, moves_backward: self.moves_backward })
     }
 
     fn label(&mut self) -> Result<Option<String>, SqlError> {
@@ -93,9 +113,10 @@ impl Parser<'_> {
 
     fn block(&mut self, label: Option<String>) -> Result<Block, SqlError> {
         let mut block = Block { label, ..Block::default() };
+        let outer_count = self.declared.len();
         while self.cursor.eat_word("declare") {
             while !self.cursor.is_word("begin") && !self.cursor.is_word("declare") {
-                block.declarations.push(declaration(&mut self.cursor)?);
+                block.declarations.push(self.declaration(block.label.as_ref())?);
                 self.cursor.expect(&Token::SemiColon)?;
             }
         }
@@ -108,7 +129,19 @@ impl Parser<'_> {
             }
         }
         self.cursor.expect_word("end")?;
+        self.declared.truncate(outer_count);
         self.end_label().map(|()| block)
+    }
+
+    fn declaration(&mut self, label: Option<&String>) -> Result<Declaration, SqlError> {
+        let declared = self.cursor_declaration()?.map_or_else(|| declaration(&mut self.cursor), Ok)?;
+        let (name, definition) = match &declared {
+            Declaration::Variable { name, .. } => (name, None),
+            Declaration::Alias { name, of } => (name, self.bound_cursor(of)),
+            Declaration::Cursor { name, definition } => (name, Some(Arc::clone(definition))),
+        };
+        self.declared.push((label.into_iter().chain([name]).cloned().collect(), definition));
+        Ok(declared)
     }
 
     fn end_label(&mut self) -> Result<(), SqlError> {
@@ -152,7 +185,9 @@ impl Parser<'_> {
             "if" => self.branches(),
             "case" => self.cases(),
             "exit" | "continue" => self.leave(),
-            "open" | "fetch" | "move" | "close" => Err(no_cursors()),
+            "open" => self.open(),
+            "fetch" | "move" => self.fetch(),
+            "close" => self.cursor.expect_word("close").and_then(|()| target(&mut self.cursor)).map(Step::Close),
             "call" => call(&mut self.cursor),
             _ => plain_step(&mut self.cursor),
         }
@@ -188,7 +223,7 @@ impl Parser<'_> {
     }
 
     fn repetition(&mut self, label: Option<String>) -> Result<Step, SqlError> {
-        let over = iteration(&mut self.cursor)?;
+        let over = self.cursor_loop()?.map_or_else(|| iteration(&mut self.cursor), Ok)?;
         self.cursor.expect_word("loop")?;
         self.around.push((label.clone(), true));
         let body = self.lines()?;
@@ -218,9 +253,6 @@ fn declaration(cursor: &mut Cursor) -> Result<Declaration, SqlError> {
     if cursor.eat_words(&["alias", "for"]) {
         return Ok(Declaration::Alias { name, of: target(cursor)? });
     }
-    if ["cursor", "refcursor", "scroll", "no"].iter().any(|word| cursor.is_word(word)) {
-        return Err(no_cursors());
-    }
     let is_constant = cursor.eat_word("constant");
     let type_name = text_until(cursor, &["not", "default", ":=", "="])?.to_owned();
     let not_null = cursor.eat_words(&["not", "null"]);
@@ -248,7 +280,7 @@ fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
         cursor.expect(&Token::RBracket)?;
     }
     becomes(cursor)?;
-    Ok(Step::Assign { target, index, value: value(cursor)? })
+    Ok(Step::Assign { target, index, value: expression(cursor, &[])? })
 }
 
 fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
@@ -288,12 +320,12 @@ fn plain_step(cursor: &mut Cursor) -> Result<Step, SqlError> {
     }
     cursor.skip(1);
     Ok(match word.as_str() {
-        "return" if cursor.eat_word("next") => Step::ReturnNext(value(cursor).ok()),
+        "return" if cursor.eat_word("next") => Step::ReturnNext(expression(cursor, &[]).ok()),
         "return" if cursor.eat_words(&["query", "execute"]) => Step::ReturnQuery(dynamic(cursor)?.0),
         "return" if cursor.eat_word("query") => {
             Step::ReturnQuery(Source::Static(Sql::statement(text_until(cursor, &[])?)))
         }
-        "return" => Step::Return(value(cursor).ok()),
+        "return" => Step::Return(expression(cursor, &[]).ok()),
         "raise" if cursor.peek() == Some(&Token::SemiColon) => Step::RaiseAgain,
         "raise" => Step::Raise(raise(cursor)?),
         "assert" => Step::Assert {
@@ -394,11 +426,13 @@ fn diagnostics(cursor: &mut Cursor) -> Result<Step, SqlError> {
 }
 
 fn target(cursor: &mut Cursor) -> Result<Target, SqlError> {
-    if let Some(Token::Placeholder(name)) = cursor.peek() {
-        cursor.skip(1);
-        return Ok(vec![name.clone()]);
-    }
-    let mut parts = vec![cursor.identifier()?];
+    let mut parts = vec![match cursor.peek() {
+        Some(Token::Placeholder(name)) => {
+            cursor.skip(1);
+            name.clone()
+        }
+        _ => cursor.identifier()?,
+    }];
     while cursor.eat(&Token::Period) {
         parts.push(cursor.identifier()?);
     }
@@ -413,18 +447,6 @@ fn expression(cursor: &mut Cursor, ends: &[&str]) -> Result<Sql, SqlError> {
     text_until(cursor, ends).map(Sql::expression)
 }
 
-/// An expression up to the semicolon. `ROW(a, b)` and `(a, b)` become a query with two columns.
-fn value(cursor: &mut Cursor) -> Result<Sql, SqlError> {
-    let mut row = Cursor::new(cursor.text, cursor.rest());
-    let whole = expression(cursor, &[])?;
-    let _ = row.eat_word("row");
-    let is_query = ["select", "with", "values"].contains(&ahead(&row, 1).as_str());
-    Ok(match enclosed(&mut row, |row| text_until(row, &[",", ")"])) {
-        Ok(fields) if fields.len() > 1 && !is_query && ahead(&row, 0) == ";" => Sql::expression(&fields.join(", ")),
-        _ => whole,
-    })
-}
-
 /// The expression behind an optional keyword.
 fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>, SqlError> {
     cursor.eat_word(word).then(|| expression(cursor, ends)).transpose()
@@ -432,8 +454,4 @@ fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>,
 
 fn syntax(message: impl Into<String>) -> SqlError {
     SqlError::new(SYNTAX_ERROR, message)
-}
-
-fn no_cursors() -> SqlError {
-    SqlError::unsupported("cursors are not supported in PL/pgSQL").with_hint("Use FOR record IN query LOOP.")
 }

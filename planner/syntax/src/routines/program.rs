@@ -1,13 +1,21 @@
-//! The syntax tree of PL/pgSQL. The SQL within it stays text, since its meaning depends on the catalog at run time.
+//! The syntax tree of PL/pgSQL. Each SQL statement within it is parsed when it first runs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{ASSERT_FAILURE, QUERY_CANCELED};
+
+use super::names::names_in;
+use crate::statement::{Direction, Statement};
 
 #[derive(Debug, Default)]
 pub struct Program {
     pub on_conflict: OnConflict,
     pub block: Block,
+    /// Whether a FETCH or MOVE may go back. Cursors then keep their rows, unless they are declared NO SCROLL.
+    pub moves_backward: bool,
 }
 
 /// The meaning of a name that is both a variable and a column.
@@ -25,6 +33,15 @@ pub struct Sql {
     /// Key of the statement in caches.
     pub id: u64,
     pub text: String,
+    parsed: OnceLock<Box<ParsedSql>>,
+}
+
+#[derive(Debug)]
+pub struct ParsedSql {
+    /// Only the text of an EXECUTE can have several.
+    pub statements: Vec<Statement>,
+    /// The dotted names, each of which may begin with a variable.
+    pub names: Vec<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +56,36 @@ pub struct Block {
 pub enum Declaration {
     Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<Sql> },
     Alias { name: String, of: Target },
+    Cursor { name: String, definition: Arc<CursorDefinition> },
+}
+
+/// The declaration of a bound cursor.
+#[derive(Debug)]
+pub struct CursorDefinition {
+    pub scrolls: Option<bool>,
+    /// Names and types.
+    pub parameters: Vec<(String, String)>,
+    pub query: Sql,
+}
+
+#[derive(Debug)]
+pub struct OpenCursor {
+    pub variable: Target,
+    pub scrolls: Option<bool>,
+    pub query: CursorQuery,
+}
+
+#[derive(Debug)]
+pub enum CursorQuery {
+    /// The arguments have the order of the parameters.
+    Bound(Arc<CursorDefinition>, Vec<Sql>),
+    Unbound(Source),
+}
+
+#[derive(Debug)]
+pub enum CursorMotion {
+    Fixed(Direction),
+    Counted(fn(i64) -> Direction, Sql),
 }
 
 #[derive(Debug)]
@@ -102,6 +149,14 @@ pub enum Step {
         call: Sql,
         targets: Vec<Option<Target>>,
     },
+    Open(OpenCursor),
+    /// MOVE has no targets.
+    Fetch {
+        variable: Target,
+        motion: CursorMotion,
+        targets: Option<Vec<Target>>,
+    },
+    Close(Target),
     Diagnostics(Vec<(Target, String)>),
     EndTransaction {
         commits: bool,
@@ -117,6 +172,7 @@ pub enum Iteration {
     Range { name: String, is_reverse: bool, from: Sql, to: Sql, by: Option<Sql> },
     Rows { targets: Vec<Target>, source: Source },
     Elements { target: Target, array: Sql },
+    Cursor { record: String, open: OpenCursor },
 }
 
 #[derive(Debug)]
@@ -148,9 +204,17 @@ pub struct Raise {
 }
 
 impl Sql {
-    pub(crate) fn statement(text: impl Into<String>) -> Self {
+    pub fn statement(text: impl Into<String>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), text: text.into() }
+        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), text: text.into(), parsed: OnceLock::new() }
+    }
+
+    pub fn parsed(&self, parse: &dyn Fn(&str) -> Result<Vec<Statement>, SqlError>) -> Result<&ParsedSql, SqlError> {
+        if let Some(parsed) = self.parsed.get() {
+            return Ok(parsed);
+        }
+        let parsed = ParsedSql { statements: parse(&self.text)?, names: interruptible(|| names_in(&self.text))? };
+        Ok(self.parsed.get_or_init(|| parsed.into()))
     }
 
     pub fn expression(text: &str) -> Self {
@@ -188,6 +252,10 @@ impl Step {
             Self::Run { source: Source::Static(_), .. } => "SQL statement",
             Self::Run { .. } => "EXECUTE",
             Self::Call { .. } => "CALL",
+            Self::Open(_) => "OPEN",
+            Self::Fetch { targets: None, .. } => "MOVE",
+            Self::Fetch { .. } => "FETCH",
+            Self::Close(_) => "CLOSE",
             Self::Diagnostics(_) => "GET DIAGNOSTICS",
             Self::EndTransaction { commits: true } => "COMMIT",
             Self::EndTransaction { .. } => "ROLLBACK",

@@ -49,7 +49,7 @@ impl Visitor for Reach {
     }
 }
 
-/// All statements and expressions of a block; `None` if it has EXECUTE, whose statement is not known before it runs.
+/// All statements and expressions of a block; `None` if it has EXECUTE or a cursor, whose statement may be any.
 pub fn statements_of(block: &Block) -> Option<Vec<&Sql>> {
     let mut found = Statements::default();
     found.block(block)?;
@@ -63,7 +63,7 @@ impl<'a> Statements<'a> {
     fn block(&mut self, block: &'a Block) -> Option<()> {
         self.0.extend(block.declarations.iter().filter_map(|declaration| match declaration {
             Declaration::Variable { value, .. } => value.as_ref(),
-            Declaration::Alias { .. } => None,
+            Declaration::Alias { .. } | Declaration::Cursor { .. } => None,
         }));
         self.lines(&block.body)?;
         block.handlers.iter().try_for_each(|handler| self.lines(&handler.body))
@@ -91,7 +91,8 @@ impl<'a> Statements<'a> {
             Step::ReturnQuery(source) | Step::Run { source, .. } => self.source(source)?,
             Step::Raise(raise) => self.0.extend(raise.arguments.iter().chain(raise.options.iter().map(|(_, sql)| sql))),
             Step::Perform(sql) | Step::Call { call: sql, .. } => self.0.push(sql),
-            Step::RaiseAgain | Step::Diagnostics(_) | Step::EndTransaction { .. } => {}
+            Step::Open(_) | Step::Fetch { .. } => return None,
+            Step::Close(_) | Step::RaiseAgain | Step::Diagnostics(_) | Step::EndTransaction { .. } => {}
         }
         Some(())
     }
@@ -102,6 +103,7 @@ impl<'a> Statements<'a> {
             Iteration::Range { from, to, by, .. } => self.0.extend(by.iter().chain([from, to])),
             Iteration::Rows { source, .. } => self.source(source)?,
             Iteration::Elements { array, .. } => self.0.push(array),
+            Iteration::Cursor { .. } => return None,
         }
         Some(())
     }

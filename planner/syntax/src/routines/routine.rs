@@ -41,6 +41,7 @@ pub enum Mode {
     In,
     Out,
     InOut,
+    Variadic,
     /// A column of RETURNS TABLE.
     Table,
 }
@@ -83,20 +84,20 @@ const OPTIONS: [&str; 22] = [
 
 impl Parameter {
     pub fn is_input(&self) -> bool {
-        matches!(self.mode, Mode::In | Mode::InOut)
+        matches!(self.mode, Mode::In | Mode::InOut | Mode::Variadic)
     }
 
     pub fn is_output(&self) -> bool {
-        self.mode != Mode::In
+        !matches!(self.mode, Mode::In | Mode::Variadic)
     }
 
     fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
-        let before = mode(cursor)?;
+        let before = mode(cursor);
         // A second word is the type, unless it continues a type's name or ends the parameter.
         let has_name = matches!(cursor.rest().get(1).map(|token| &token.token), Some(Token::Word(_)))
             && !["precision", "varying", "with", "without", "default", "array"].contains(&ahead(cursor, 1).as_str());
         let name = has_name.then(|| cursor.identifier()).transpose()?;
-        let mode = before.or(mode(cursor)?).unwrap_or(Mode::In);
+        let mode = before.or(mode(cursor)).unwrap_or(Mode::In);
         let type_name = text_until(cursor, &[",", ")", "default", "="])?.to_owned();
         let has_default = cursor.eat_word("default") || cursor.eat(&Token::Eq);
         let default = has_default.then(|| text_until(cursor, &[",", ")"]).map(str::to_owned)).transpose()?;
@@ -109,6 +110,7 @@ impl Parameter {
             Mode::In | Mode::Table => "",
             Mode::Out => "OUT ",
             Mode::InOut => "INOUT ",
+            Mode::Variadic => "VARIADIC ",
         };
         let name = self.name.as_ref().map(|name| quote_identifier(name) + " ").unwrap_or_default();
         let default = self.default.as_ref().filter(|_| with_default).map(|text| format!(" DEFAULT {text}"));
@@ -116,13 +118,15 @@ impl Parameter {
     }
 }
 
-fn mode(cursor: &mut Cursor) -> Result<Option<Mode>, SqlError> {
-    if cursor.is_word("variadic") {
-        return Err(SqlError::unsupported("VARIADIC parameters are not supported").with_hint("Pass an array."));
-    }
-    let modes: [(&[&str], Mode); 4] =
-        [(&["in", "out"], Mode::InOut), (&["inout"], Mode::InOut), (&["in"], Mode::In), (&["out"], Mode::Out)];
-    Ok(modes.into_iter().find(|(words, _)| cursor.eat_words(words)).map(|(_, mode)| mode))
+fn mode(cursor: &mut Cursor) -> Option<Mode> {
+    let modes: [(&[&str], Mode); 5] = [
+        (&["in", "out"], Mode::InOut),
+        (&["inout"], Mode::InOut),
+        (&["in"], Mode::In),
+        (&["out"], Mode::Out),
+        (&["variadic"], Mode::Variadic),
+    ];
+    modes.into_iter().find(|(words, _)| cursor.eat_words(words)).map(|(_, mode)| mode)
 }
 
 impl Routine {

@@ -1,18 +1,16 @@
 //! Statements that define or run code.
 
-use std::sync::Arc;
-
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast;
 
-use super::calls::{CallName, arguments_of};
+use super::names::lone_expression;
 use super::plpgsql::parse_program;
 use super::program::Program;
 use super::reading::{ahead, list, name, string, text_until};
 use super::routine::{Routine, RoutineName, language};
 use super::trigger::CreateTrigger;
 use crate::calls::PROCEDURES;
-use crate::name::Name;
+use crate::name::{Name, object_name};
 use crate::tokens::Cursor;
 
 #[derive(Debug)]
@@ -29,9 +27,8 @@ pub enum CodeStatement {
 
 #[derive(Debug)]
 pub struct Call {
-    pub name: CallName,
-    /// The query that computes the arguments; `None` if there are none.
-    pub arguments: Option<Arc<ast::Query>>,
+    pub name: Name,
+    pub arguments: Vec<ast::FunctionArg>,
 }
 
 #[derive(Debug)]
@@ -117,8 +114,8 @@ impl CodeStatement {
     /// Reads a CALL in the form of its SELECT; `None` for a built-in procedure that runs within a plan.
     pub(crate) fn of_call(query: &ast::Query) -> Option<Self> {
         let call = Call::of_query(query)?;
-        match call.name.name.name.as_str() {
-            "run_job" if call.name.arguments.len() == 1 => Some(Self::RunJob(call)),
+        match call.name.name.as_str() {
+            "run_job" if call.arguments.len() == 1 => Some(Self::RunJob(call)),
             name if PROCEDURES.contains(&name) => None,
             _ => Some(Self::Call(call)),
         }
@@ -128,16 +125,11 @@ impl CodeStatement {
 impl Call {
     /// Reads `SELECT procedure(...)`; `None` for any other query.
     fn of_query(query: &ast::Query) -> Option<Self> {
-        let mut query = query.clone();
-        let ast::SetExpr::Select(select) = query.body.as_mut() else { return None };
-        let ([item], []) = (select.projection.as_slice(), select.from.as_slice()) else { return None };
-        let ast::SelectItem::UnnamedExpr(expr) = item else { return None };
+        let expr = lone_expression(query)?;
         let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expr else {
             return None;
         };
-        let name = CallName::new(name, &list.args)?;
-        select.projection = arguments_of(&list.args).into_iter().map(ast::SelectItem::UnnamedExpr).collect();
-        Some(Self { arguments: (!name.arguments.is_empty()).then(|| Arc::new(query)), name })
+        Some(Self { name: object_name(name).ok()?, arguments: list.args.clone() })
     }
 }
 

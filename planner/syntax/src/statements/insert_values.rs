@@ -11,6 +11,7 @@ use sqlparser::ast::{self, UnaryOperator, Value};
 
 use super::assignments::is_default;
 use super::update_delete::{has_query, parameter_number};
+use crate::routines::names::parameter_name;
 use crate::trees::parse_expression;
 
 /// Longest name of a type in a cast that is read without the parser: `timestamp without time zone`.
@@ -30,6 +31,16 @@ pub struct Values {
     text: String,
     /// For each column, the type that all its constants and parameters are cast to.
     casts: Vec<Option<SqlType>>,
+    /// The type of each parameter, if the parameters are a routine's variables.
+    variable_types: Option<Vec<Option<SqlType>>>,
+}
+
+/// A cell that is a variable of a routine.
+pub struct VariableCell {
+    /// Position among the statement's parameters.
+    pub index: usize,
+    /// The type of the columns that take the parameter's value as it is.
+    pub sql_type: Option<SqlType>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,10 +58,7 @@ pub enum Cell {
 impl Values {
     /// Takes over parsed rows.
     pub(crate) fn try_new(rows: Vec<Vec<ast::Expr>>) -> Result<Self, SqlError> {
-        let width = rows.first().map_or(0, Vec::len);
-        if rows.iter().any(|row| row.len() != width) {
-            return Err(SqlError::new(SYNTAX_ERROR, "VALUES lists must all be the same length"));
-        }
+        let width = common_width(&rows)?;
         let mut values = Self { rows: rows.len(), width, casts: vec![None; width], ..Self::default() };
         for expr in rows.into_iter().flatten() {
             let cell = values.constant(&expr).unwrap_or_else(|| {
@@ -196,6 +204,43 @@ impl Values {
         Self { rows: self.rows * executions, cells: (0..executions).flat_map(of_execution).collect(), ..self.clone() }
     }
 
+    pub fn has_variables(&self) -> bool {
+        self.variable_types.is_some()
+    }
+
+    /// The rows with the parameters that `variables` returns for a cell in its place.
+    pub fn with_variables(
+        &self,
+        variables: &dyn Fn(&ast::Expr) -> Option<Vec<VariableCell>>,
+    ) -> Result<Self, SqlError> {
+        let mut rows = vec![Vec::new(); self.rows];
+        let mut types = Vec::new();
+        for (row, column) in (0..self.rows).flat_map(|row| (0..self.width).map(move |column| (row, column))) {
+            let cell = self.cell(row, column);
+            let is_constant = !matches!(cell, Cell::Parameter(_) | Cell::Expression(_)) && self.casts[column].is_none();
+            let written = if is_constant { None } else { self.expression(row, column)? };
+            let Some(found) = written.as_ref().and_then(variables) else {
+                rows[row].push(written.map_or_else(|| cell.clone(), |written| Cell::Expression(written.into())));
+                continue;
+            };
+            for VariableCell { index, sql_type } in found {
+                types.resize(types.len().max(index + 1), None);
+                types[index] = sql_type;
+                rows[row].push(Cell::Parameter(index + 1));
+            }
+        }
+        let width = common_width(&rows)?;
+        let cells = rows.into_iter().flatten().collect();
+        Ok(Self {
+            width,
+            cells,
+            casts: vec![None; width],
+            variable_types: Some(types),
+            text: self.text.clone(),
+            ..*self
+        })
+    }
+
     pub fn cell(&self, row: usize, column: usize) -> &Cell {
         &self.cells[row * self.width + column]
     }
@@ -211,6 +256,9 @@ impl Values {
             self.casts[column].as_ref().is_none_or(|cast| cast == wanted || is_text(cast) && is_text(wanted));
         match (self.cell(row, column), wanted) {
             (Cell::Null, _) => true,
+            (Cell::Parameter(number), _) if let Some(types) = &self.variable_types => {
+                types[number - 1].as_ref().is_some_and(|given| given == wanted || is_text(given) && is_text(wanted))
+            }
             (Cell::Text(_) | Cell::Parameter(_), _)
             | (Cell::Bool(_), SqlType::Bool)
             | (Cell::Number(_), SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_)) => keeps_type,
@@ -231,6 +279,7 @@ impl Values {
             Cell::Bool(value) => Value::Boolean(*value),
             Cell::Text(text) => Value::SingleQuotedString(self.text(text).to_owned()),
             Cell::Number(number) => Value::Number(self.text(number).to_owned(), false),
+            Cell::Parameter(number) if self.has_variables() => Value::Placeholder(parameter_name(number - 1)),
             Cell::Parameter(number) => Value::Placeholder(format!("${number}")),
         });
         let Some(sql_type) = &self.casts[column] else { return Ok(Some(value)) };
@@ -240,6 +289,14 @@ impl Values {
         }
         Ok(Some(cast))
     }
+}
+
+fn common_width<T>(rows: &[Vec<T>]) -> Result<usize, SqlError> {
+    let width = rows.first().map_or(0, Vec::len);
+    if rows.iter().any(|row| row.len() != width) {
+        return Err(SqlError::new(SYNTAX_ERROR, "VALUES lists must all be the same length"));
+    }
+    Ok(width)
 }
 
 /// Whether the bytes are a number without a sign, such as `12`, `.5` or `1.5e-3`.

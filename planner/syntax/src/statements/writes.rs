@@ -18,7 +18,7 @@ use crate::trees::parse_sql;
 use crate::walk::Walk;
 
 /// A statement that writes or locks rows, other than a single INSERT.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WriteStatement {
     pub tree: ast::Statement,
     /// The key of the cached plan.

@@ -67,8 +67,6 @@ DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM pg_tables WHERE tablename = 'm') THEN C
 --! DO $$ DECLARE name text := 'm'; width interval := '1 day'; BEGIN PERFORM create_hypertable('s.' || name, 'time', chunk_time_interval => width); END $$;
 --! SELECT time_interval FROM timescaledb_information.dimensions;
 --> 1 day
---! DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN END $$;
---> error 0A000
 
 -- A loop without rows clears its variable, and an error remembers its statement.
 DO $$ DECLARE i int := 5; BEGIN FOR i IN SELECT 1 WHERE false LOOP END LOOP; ASSERT i IS NULL; END $$;

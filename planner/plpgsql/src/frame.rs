@@ -3,56 +3,66 @@
 use std::sync::Arc;
 
 use datafusion::execution::memory_pool::MemoryReservation;
-use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Pattern;
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::{Datum, Fields, Type, record_text};
+use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
 use meridian_planner_syntax::routines::program::OnConflict;
-use meridian_planner_syntax::routines::template::Reference;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 #[derive(Default)]
-pub(super) struct Frame {
+pub struct CallFrame {
     /// `None` for a DO block and for single expressions.
     pub callee: Option<Arc<Callee>>,
     pub on_conflict: OnConflict,
+    /// Whether cursors scroll unless they say otherwise.
+    pub moves_backward: bool,
     /// The variables in scope, innermost last. Parameters come first.
-    pub variables: Vec<Variable>,
+    pub variables: Vec<FrameVariable>,
     /// Position of FOUND.
     pub found: usize,
     pub row_count: usize,
     /// The error that the running handler has caught, and its origin.
-    pub caught: Option<(SqlError, Position)>,
+    pub caught: Option<(SqlError, StepPosition)>,
     /// The running statement.
-    pub at: Position,
+    pub at: StepPosition,
     /// The returned rows, as pieces of columns.
     pub rows: Vec<Vec<Datum>>,
     pub memory: Option<MemoryReservation>,
 }
 
+#[derive(Clone, Debug)]
+pub struct VariableReference {
+    /// Position of the variable in its frame.
+    pub variable: usize,
+    pub field: Option<String>,
+}
+
 /// Line and name of a statement.
-pub(super) type Position = (u64, &'static str);
+pub type StepPosition = (u64, &'static str);
 
 #[derive(Clone)]
-pub(super) struct Variable {
+pub struct FrameVariable {
     pub names: Vec<Arc<str>>,
     /// Name of the block or routine that declares the variable.
     pub label: Option<Arc<str>>,
     pub declared: Declared,
-    pub value: Value,
+    pub value: VariableValue,
     pub is_constant: bool,
     pub not_null: bool,
+    /// Whether subscripts count from 0.
+    pub is_zero_based: bool,
 }
 
 #[derive(Clone)]
-pub(super) enum Value {
+pub enum VariableValue {
     Scalar(Datum),
-    Record(Record),
+    Record(RecordValue),
 }
 
 #[derive(Clone)]
-pub(super) struct Record {
+pub struct RecordValue {
     pub fields: Fields,
     pub values: Vec<Datum>,
     /// Whether the record itself is NULL, and not only its fields.
@@ -63,7 +73,7 @@ pub(super) struct Record {
 
 /// The result of a statement.
 #[derive(Default)]
-pub(super) struct Rows {
+pub struct ResultRows {
     /// Empty if the statement returns no rows.
     pub fields: Fields,
     pub columns: Vec<Datum>,
@@ -72,13 +82,13 @@ pub(super) struct Rows {
     pub tag: String,
 }
 
-impl Rows {
+impl ResultRows {
     /// A row; all NULL behind the last one.
-    pub fn record(&self, row: usize) -> Record {
+    pub fn record(&self, row: usize) -> RecordValue {
         if row >= self.count {
-            return Record { is_null: false, ..Record::null(&self.fields) };
+            return RecordValue { is_null: false, ..RecordValue::null(&self.fields) };
         }
-        Record {
+        RecordValue {
             fields: Arc::clone(&self.fields),
             values: self.columns.iter().map(|of| of.row(row)).collect(),
             is_null: false,
@@ -87,7 +97,7 @@ impl Rows {
     }
 }
 
-impl Record {
+impl RecordValue {
     pub fn null(fields: &Fields) -> Self {
         Self {
             fields: Arc::clone(fields),
@@ -97,33 +107,38 @@ impl Record {
         }
     }
 
-    /// The record as one value: that of its composite type, or else a text.
-    pub fn text(&self, format: &Format) -> Datum {
-        let typed =
-            |of: &Type| if self.is_null { Some(Datum::null(of)) } else { Datum::of_fields(&self.values, 1, of).ok() };
-        if let Some(datum) = self.of.as_ref().and_then(typed) {
-            return datum;
-        }
-        Datum::text((!self.is_null).then(|| record_text(&self.values, format)).as_deref())
+    pub(crate) fn own_type(&self) -> Type {
+        self.of.clone().unwrap_or_else(|| Type::of_record(&self.fields))
     }
 }
 
-impl Value {
+impl VariableValue {
     /// A value of a composite type is a record, so that its fields can be read and assigned.
     pub fn of(datum: Datum) -> Self {
         match datum.fields() {
-            Some((fields, values)) => {
-                Self::Record(Record { fields, values, is_null: datum.is_null(), of: Some(datum.of) })
-            }
+            Some((fields, values)) => Self::Record(RecordValue {
+                fields,
+                values,
+                is_null: datum.is_null(),
+                of: Some(datum.of).filter(|own| !own.is_anonymous()),
+            }),
             None => Self::Scalar(datum),
+        }
+    }
+
+    pub fn into_datum(self) -> Result<Datum, SqlError> {
+        match self {
+            Self::Scalar(datum) => Ok(datum),
+            Self::Record(record) if record.is_null => Ok(Datum::null(&record.own_type())),
+            Self::Record(record) => Datum::of_fields(&record.values, 1, &record.own_type()),
         }
     }
 
     pub fn null(declared: &Declared) -> Self {
         match declared {
             Declared::Value(of) => Self::of(Datum::null(of)),
-            Declared::Row(fields) => Self::Record(Record::null(fields)),
-            Declared::Record => Self::Record(Record::null(&Fields::default())),
+            Declared::Row(fields) => Self::Record(RecordValue::null(fields)),
+            Declared::Record => Self::Record(RecordValue::null(&Fields::default())),
             Declared::Void | Declared::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
         }
     }
@@ -136,25 +151,37 @@ impl Value {
     }
 }
 
-impl Variable {
+impl FrameVariable {
     pub fn new(name: &str, declared: Declared) -> Self {
-        Self::with(name, Value::null(&declared), declared)
+        Self::with(name, VariableValue::null(&declared), declared)
     }
 
     pub fn scalar(name: &str, datum: Datum) -> Self {
         let declared = Declared::Value(datum.of.clone());
-        Self::with(name, Value::of(datum), declared)
+        Self::with(name, VariableValue::of(datum), declared)
     }
 
-    fn with(name: &str, value: Value, declared: Declared) -> Self {
-        Self { names: vec![name.into()], label: None, declared, value, is_constant: false, not_null: false }
+    pub(crate) fn with(name: &str, value: VariableValue, declared: Declared) -> Self {
+        Self {
+            names: vec![name.into()],
+            label: None,
+            declared,
+            value,
+            is_constant: false,
+            not_null: false,
+            is_zero_based: false,
+        }
+    }
+
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.names.iter().any(|own| **own == *name)
     }
 
     /// The position and value of a record's field.
     pub fn field(&self, name: &str) -> Result<(usize, &Datum), SqlError> {
         let own = &self.names[0];
         match &self.value {
-            Value::Record(record) if !record.fields.is_empty() => {
+            VariableValue::Record(record) if !record.fields.is_empty() => {
                 let position = record.fields.iter().position(|(field, _)| field == name);
                 let missing = || SqlError::new(UNDEFINED_COLUMN, format!("record \"{own}\" has no field \"{name}\""));
                 position.map(|position| (position, &record.values[position])).ok_or_else(missing)
@@ -164,10 +191,10 @@ impl Variable {
     }
 }
 
-impl Frame {
+impl CallFrame {
     /// A frame whose variables are `$1`, `$2` and so on.
     pub fn of_values(values: Vec<Datum>) -> Self {
-        let variables = (1..).zip(values).map(|(number, value)| Variable::scalar(&format!("${number}"), value));
+        let variables = (1..).zip(values).map(|(number, value)| FrameVariable::scalar(&format!("${number}"), value));
         Self { variables: variables.collect(), ..Self::default() }
     }
 
@@ -184,58 +211,62 @@ impl Frame {
             frame.variables.retain(|_| parameters.next().is_some_and(|of| of.is_input()));
             (1..).zip(&mut frame.variables).for_each(|(number, of)| of.names[0] = format!("${number}").into());
             frame.on_conflict = OnConflict::Column;
+        } else if let Declared::Value(result) = &callee.result
+            && routine.returns.as_deref().and_then(Pattern::polymorphic).is_some()
+        {
+            frame.variables.push(FrameVariable::scalar("$0", Datum::null(result)));
         }
         Self { callee: Some(Arc::clone(callee)), ..frame }
     }
 
     /// Adds a variable of the value's type.
-    pub fn declare(&mut self, name: &str, value: Value) {
+    pub fn declare(&mut self, name: &str, value: VariableValue) {
         self.variables.push(match value {
-            Value::Scalar(datum) => Variable::scalar(name, datum),
-            record => Variable::with(name, record, Declared::Record),
+            VariableValue::Scalar(datum) => FrameVariable::scalar(name, datum),
+            record => FrameVariable::with(name, record, Declared::Record),
         });
     }
 
     /// Resolves `[label.]variable[.field]`.
-    pub fn find(&self, parts: &[String]) -> Option<Reference> {
+    pub fn find(&self, parts: &[String]) -> Option<VariableReference> {
         self.variables.iter().enumerate().rev().find_map(|(position, variable)| {
-            let is_named = |name: &String| variable.names.iter().any(|own| **own == **name);
+            let is_named = |name: &String| variable.is_named(name);
             let rest = match parts {
                 [label, name, rest @ ..] if variable.label.as_deref() == Some(label.as_str()) && is_named(name) => rest,
                 [name, rest @ ..] if is_named(name) => rest,
                 _ => return None,
             };
-            let fits = rest.len() <= usize::from(matches!(variable.value, Value::Record(_)));
-            fits.then(|| Reference { variable: position, field: rest.first().cloned() })
+            let fits = rest.len() <= usize::from(matches!(variable.value, VariableValue::Record(_)));
+            fits.then(|| VariableReference { variable: position, field: rest.first().cloned() })
         })
     }
 
-    pub fn target(&self, parts: &[String]) -> Result<Reference, SqlError> {
+    pub fn target(&self, parts: &[String]) -> Result<VariableReference, SqlError> {
         self.find(parts)
             .ok_or_else(|| SqlError::new(SYNTAX_ERROR, format!("\"{}\" is not a known variable", parts.join("."))))
     }
 
-    pub fn value(&self, reference: &Reference) -> Result<Value, SqlError> {
+    pub fn value(&self, reference: &VariableReference) -> Result<VariableValue, SqlError> {
         let variable = &self.variables[reference.variable];
         Ok(match &reference.field {
-            Some(field) => Value::Scalar(variable.field(field)?.1.clone()),
+            Some(field) => VariableValue::Scalar(variable.field(field)?.1.clone()),
             None => variable.value.clone(),
         })
     }
 
     pub fn set_found(&mut self, count: usize) {
-        self.variables[self.found].value = Value::Scalar(Datum::flag(count > 0));
+        self.variables[self.found].value = VariableValue::Scalar(Datum::flag(count > 0));
     }
 
     /// Adds a statement to the context of an error.
-    pub fn located(&self, error: SqlError, (line, step): Position) -> SqlError {
+    pub fn located(&self, error: SqlError, (line, step): StepPosition) -> SqlError {
         let name = self.callee.as_ref().map_or_else(|| "inline_code_block".to_owned(), |of| of.routine.signature());
         within(error, &format!("PL/pgSQL function {name} line {line} at {step}"))
     }
 }
 
 /// Adds a line to the context of an error.
-pub(super) fn within(error: SqlError, place: &str) -> SqlError {
+pub(crate) fn within(error: SqlError, place: &str) -> SqlError {
     let context = error.context.as_ref().map_or_else(|| place.to_owned(), |inner| format!("{inner}\n{place}"));
     // A position within a routine would point to a wrong place of the client's statement.
     SqlError { position: None, context: Some(context), ..error }

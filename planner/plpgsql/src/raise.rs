@@ -1,7 +1,5 @@
 //! RAISE and GET DIAGNOSTICS.
 
-use std::sync::PoisonError;
-
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Notice;
 use meridian_planner_syntax::routines::program::Raise;
@@ -11,11 +9,11 @@ use meridian_proto::sqlstate::{
     SUCCESSFUL_COMPLETION, WARNING,
 };
 
-use super::frame::{Frame, Position};
-use crate::session::Session;
+use crate::executor::RoutineInterpreter;
+use crate::frame::{CallFrame, StepPosition};
 
-impl Session {
-    pub(super) async fn raise(&mut self, frame: &Frame, raise: &Raise) -> Result<(), SqlError> {
+impl RoutineInterpreter<'_> {
+    pub(crate) async fn raise(&mut self, frame: &CallFrame, raise: &Raise) -> Result<(), SqlError> {
         let (mut condition, mut message) = (raise.condition.clone(), raise.pieces.first().cloned());
         for (argument, piece) in raise.arguments.iter().zip(raise.pieces.iter().skip(1)) {
             let value = self.evaluate_text(frame, argument).await?;
@@ -52,16 +50,9 @@ impl Session {
         severity: &'static str,
         SqlError { sqlstate, mut message, detail, hint, .. }: SqlError,
     ) -> Result<(), SqlError> {
-        if severity == "LOG" {
-            tracing::info!(user = self.user, text = message, "RAISE LOG");
-        }
         message.extend(detail.map(|detail| format!("\nDETAIL:  {detail}")));
-        if !self.settings().tells(severity) {
-            return Ok(());
-        }
         message.shrink_to_fit();
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
-        notices.raise(Notice { severity, sqlstate, message, hint }, &self.memory_pool())
+        self.executor.notify(Notice { severity, sqlstate, message, hint })
     }
 }
 
@@ -73,7 +64,7 @@ fn default_sqlstate(severity: &str) -> &'static str {
     }
 }
 
-pub(super) fn caught(frame: &Frame, statement: &str) -> Result<(SqlError, Position), SqlError> {
+pub(crate) fn caught(frame: &CallFrame, statement: &str) -> Result<(SqlError, StepPosition), SqlError> {
     let outside = || {
         SqlError::new(
             STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
@@ -84,7 +75,7 @@ pub(super) fn caught(frame: &Frame, statement: &str) -> Result<(SqlError, Positi
 }
 
 /// The value of an item of GET DIAGNOSTICS.
-pub(super) fn diagnostic(frame: &Frame, item: &str) -> Result<String, SqlError> {
+pub(crate) fn diagnostic(frame: &CallFrame, item: &str) -> Result<String, SqlError> {
     let stacked = || caught(frame, "GET STACKED DIAGNOSTICS");
     let error = || stacked().map(|(error, _)| error);
     let about = || error().map(|error| error.about.unwrap_or_default());

@@ -1,0 +1,199 @@
+//! Names that mean the variables of a routine, and their conflicts with columns
+//! (<https://www.postgresql.org/docs/15/plpgsql-implementation.html>).
+
+use std::sync::Arc;
+
+use meridian_hyperfunctions::numerics::narrowed;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::routines::names::{WrittenName, lone_expression, written_name};
+use meridian_planner_syntax::routines::program::OnConflict;
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_PARAMETER};
+use sqlparser::ast;
+use sqlparser::tokenizer::Location;
+
+use super::clause::Clause;
+use super::literals::integer;
+use super::names::column_of;
+use super::{Binder, Parameter};
+use crate::Result;
+use crate::casts::Context;
+use crate::output::{ColumnUse, OutputQuery, references};
+use crate::overloads::Arguments;
+use crate::tree::{ColumnRef, Expr, Node, Source};
+use crate::types::{Field, Type};
+use crate::variables::{ScopedVariable, VariableParameter, VariableScope};
+
+impl Binder<'_> {
+    /// Binds `SELECT expression` over an input with a column for each parameter; `None` for any other query. Returns
+    /// the value as routines hold it, and its type.
+    pub fn bind_over_variables(mut self, query: &ast::Query) -> Result<Option<(OutputQuery, Field)>> {
+        let (Some(written), Some(variables)) = (lone_expression(query), &mut self.parameters.variables) else {
+            return Ok(None);
+        };
+        variables.are_columns = true;
+        let inputs = Some(references(0, variables.count).collect());
+        let mut result = Field::new("", Type::Unknown);
+        let query = self.in_level(|binder| {
+            binder.add_relation(String::new(), None, Vec::new(), Source::Given)?;
+            binder.level().clause = Clause::Argument;
+            let value = binder.expr(written).and_then(|value| binder.known(value))?;
+            result = value.field("");
+            let value = binder.implicit(value, &result.of.held_by_routines())?;
+            binder.add_target(String::new(), value);
+            Ok(())
+        })?;
+        Ok(Some((OutputQuery { inputs, ..OutputQuery::new(query, ColumnUse::Internal) }, result)))
+    }
+
+    pub(super) fn variable_scope(&self) -> Option<Arc<dyn VariableScope>> {
+        self.parameters.variables.as_ref().map(|variables| Arc::clone(&variables.scope))
+    }
+
+    /// Binds a definition that the routine's author has not written.
+    pub(super) fn without_variables<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let variables = self.parameters.variables.take();
+        let bound = bind(self);
+        self.parameters.variables = variables;
+        bound
+    }
+
+    /// The variable that a whole expression names.
+    pub(super) fn written_variable(&mut self, written: &ast::Expr) -> Result<Option<Expr>> {
+        let Some(count) = self.parameters.variables.as_ref().map(|variables| variables.count) else { return Ok(None) };
+        let Some(WrittenName { parts, place, is_enclosed }) = written_name(written) else { return Ok(None) };
+        // The record of `(record).field` is a name by itself, with its own conflicts.
+        if is_enclosed && (self.names_column(&parts[..parts.len() - 1])? || self.names_column(&parts)?) {
+            return Ok(None);
+        }
+        let variable = self.variable(&parts, Some(place))?;
+        // Further parameters are constants that a cached plan has lifted.
+        if let (None, ast::Expr::Value(_)) = (&variable, written)
+            && parts[0].strip_prefix('$').and_then(|digits| digits.parse().ok()).is_some_and(|at: usize| at <= count)
+        {
+            return Err(SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter {}", parts[0])));
+        }
+        Ok(variable)
+    }
+
+    /// `None` if the name means a column, or nothing.
+    pub(super) fn variable(&mut self, name: &[String], place: Option<Location>) -> Result<Option<Expr>> {
+        let Some(scope) = self.variable_scope() else { return Ok(None) };
+        let Some(found) = scope.find(name) else { return Ok(None) };
+        let is_column = (found.is_err() || scope.on_conflict() != OnConflict::Variable) && self.names_column(name)?;
+        match found {
+            Ok(_) if is_column && scope.on_conflict() == OnConflict::Error => Err(ambiguous(&name.join("."))),
+            _ if is_column => Ok(None),
+            Ok(variable) => self.read_variable(variable, place).map(Some),
+            Err(error) => Err(error.clone()),
+        }
+    }
+
+    /// The record of `name.*`; `None` if the name means a relation, or nothing.
+    pub(super) fn starred_variable(&mut self, name: &ast::ObjectName) -> Result<Option<Expr>> {
+        let Some(scope) = self.variable_scope() else { return Ok(None) };
+        let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(identifier)).collect();
+        let Some(Ok(record @ ScopedVariable::Record { .. })) = scope.find(&parts) else { return Ok(None) };
+        match (self.find_item(&parts).is_ok(), scope.on_conflict()) {
+            (true, OnConflict::Error) => Err(ambiguous(&format!("{}.*", parts.join(".")))),
+            (true, OnConflict::Column) => Ok(None),
+            _ => self.read_variable(record, None).map(Some),
+        }
+    }
+
+    /// `name.*` as one value.
+    pub(super) fn starred_row(&mut self, name: &ast::ObjectName) -> Result<Expr> {
+        self.starred_variable(name)?.map_or_else(|| self.item_named(name).map(|found| self.whole_row(found)), Ok)
+    }
+
+    /// Whether a name means a column or the whole row of a relation.
+    fn names_column(&self, name: &[String]) -> Result<bool> {
+        let Some((column, relation)) = name.split_last() else { return Ok(false) };
+        if !relation.is_empty() {
+            let Ok(found) = self.find_item(relation) else { return Ok(false) };
+            return Ok(column_of(std::slice::from_ref(self.item(found)), column, false)?.is_some());
+        }
+        for level in self.levels.iter().rev() {
+            if column_of(level.visible(), column, true)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(self.find_item(name).is_ok())
+    }
+
+    fn read_variable(&mut self, variable: &ScopedVariable, place: Option<Location>) -> Result<Expr> {
+        match variable {
+            ScopedVariable::Value(parameter) => {
+                let value = self.read_parameter(parameter, place)?;
+                let is_special = parameter.domain_oid.is_some() || parameter.is_zero_based;
+                self.last_variable = is_special.then(|| Box::new((value.clone(), parameter.clone())));
+                Ok(value)
+            }
+            ScopedVariable::Record { of, fields, marker } => {
+                let fields = fields.iter().map(|field| self.read_parameter(field, None)).collect::<Result<_>>()?;
+                let marker = Some(Box::new(self.read_parameter(marker, None)?));
+                Ok(Expr::new(Node::Row { fields, marker }, of.clone()))
+            }
+        }
+    }
+
+    fn read_parameter(&mut self, parameter: &VariableParameter, place: Option<Location>) -> Result<Expr> {
+        let VariableParameter { index, declared, held, .. } = parameter;
+        let node = match (&mut self.parameters.variables, self.parameters.all.get(*index)) {
+            (Some(variables), _) if variables.are_columns => {
+                Node::Column(ColumnRef { up: self.levels.len() - 1, relation: 0, position: *index })
+            }
+            (Some(variables), _)
+                if place.is_some_and(|place| variables.generic_places.contains(&place))
+                    && variables.generic_parameters.contains(index) =>
+            {
+                Node::Parameter(*index)
+            }
+            (Some(variables), Some(Parameter::Value(value))) => {
+                variables.inlined.insert(*index);
+                let decimal = (*held == Type::Numeric && declared.typmod.is_none()).then(|| narrowed(value));
+                Node::Constant(decimal.flatten().unwrap_or_else(|| value.clone()))
+            }
+            _ => return Err(SqlError::new(INTERNAL_ERROR, "a variable has no value")),
+        };
+        let value = Expr { typmod: declared.typmod, ..Expr::new(node, held.clone()) };
+        self.convert(value, &declared.of, declared.typmod, Context::Explicit)
+    }
+
+    /// The parameter of a value that has just been bound, if it has a domain or counts from 0.
+    pub(super) fn parameter_of(&self, value: &Expr) -> Option<&VariableParameter> {
+        self.last_variable.as_deref().filter(|(last, _)| last == value).map(|(_, parameter)| parameter)
+    }
+
+    /// Adds 1 to the subscripts of an element or a slice.
+    pub(super) fn counted_from_zero(&mut self, mut access: Expr) -> Result<Expr> {
+        let subscripts = match &mut access.node {
+            Node::Subscript(parts) => &mut parts[1..],
+            Node::Slice(parts) => &mut parts[1..],
+            _ => return Ok(access),
+        };
+        for subscript in subscripts {
+            *subscript = self.built_in("+", vec![subscript.clone(), integer(1)])?;
+        }
+        Ok(access)
+    }
+
+    /// Released versions pass the records of a routine to functions of strings, as in `md5(NEW)`. `None` if there is
+    /// no such record.
+    pub(super) fn with_records_as_text(&mut self, arguments: &Arguments) -> Result<Option<Arguments>> {
+        let is_record = |value: &Expr| matches!(value.node, Node::Row { marker: Some(_), .. });
+        if self.parameters.variables.is_none() || !arguments.values.iter().any(is_record) {
+            return Ok(None);
+        }
+        let mut arguments = arguments.clone();
+        for value in arguments.values.iter_mut().filter(|value| is_record(value)) {
+            *value = self.implicit(value.clone(), &Type::Text)?;
+        }
+        Ok(Some(arguments))
+    }
+}
+
+fn ambiguous(name: &str) -> SqlError {
+    SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
+        .with_detail("It could refer to either a PL/pgSQL variable or a table column.")
+}

@@ -1,0 +1,55 @@
+//! Binds CALL, and compiles the expressions of routines that need no plan.
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::PhysicalExpr;
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::binder::BoundCall;
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::types::{Field, Type};
+use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::statement::Query;
+
+use crate::plan::Planning;
+
+/// Kernels that change or read the state of the running statement.
+const STATEMENT_KERNELS: [&str; 2] = ["set_config", "pg_trigger_depth"];
+
+impl Planning<'_> {
+    pub fn bind_call(&self, call: &Call, routines: &[Arc<Function>]) -> Result<BoundCall, SqlError> {
+        interruptible(|| self.run_binder(|binder, _| binder.bind_call(call, routines)))
+    }
+
+    /// Compiles `SELECT expression` over an input with the parameters of its variables. `None` if the query must run as
+    /// a statement, which also reports any error.
+    pub fn compile_over_variables(&self, query: &Query, input: &SchemaRef) -> Option<(Arc<dyn PhysicalExpr>, Field)> {
+        let tree = query.tree().ok()?;
+        let (row, result) = interruptible(|| self.run_binder(|binder, _| binder.bind_over_variables(&tree))).ok()??;
+        if row.calls_routine() || !fits_variable(&result.of) {
+            return None;
+        }
+        let input = Arc::new(DFSchema::try_from(Arc::clone(input)).ok()?);
+        let value = self.output_expressions(&row, &input).ok()?.pop()?;
+        let needs_statement = |part: &Expr| {
+            Ok(matches!(part, Expr::ScalarFunction(call)
+                if call.func.as_async().is_some() || STATEMENT_KERNELS.contains(&call.name())))
+        };
+        if value.exists(needs_statement).ok()? {
+            return None;
+        }
+        Some((self.compile(value, &input).ok()?, result))
+    }
+}
+
+fn fits_variable(result: &Type) -> bool {
+    match result {
+        Type::Array(element) => element.element().is_none() && fits_variable(element),
+        Type::Record(record) => record.fields.iter().all(|field| fits_variable(&field.of)),
+        other => !matches!(other, Type::Foreign(_)),
+    }
+}

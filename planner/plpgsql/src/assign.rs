@@ -1,0 +1,152 @@
+//! The types of variables, and assignments to them, their fields and their elements.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ListArray, new_null_array};
+use arrow::buffer::OffsetBuffer;
+use arrow::compute::concat;
+use arrow::datatypes::Field;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_syntax::routines::plpgsql::variable_of_type;
+use meridian_planner_syntax::routines::program::{Sql, Target};
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, NULL_VALUE_NOT_ALLOWED};
+
+use crate::executor::RoutineInterpreter;
+use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableReference, VariableValue};
+
+/// Highest subscript of an assignment. The elements before it are allocated.
+const SUBSCRIPT_MAX: i32 = 1 << 20;
+
+impl RoutineInterpreter<'_> {
+    pub(crate) fn type_in(&mut self, frame: &CallFrame, text: &str) -> Result<Declared, SqlError> {
+        if let Some(VariableReference { variable, field: None }) =
+            variable_of_type(text).and_then(|name| frame.find(&name))
+        {
+            return Ok(frame.variables[variable].declared.clone());
+        }
+        if let Some(declared) = self.executor.cache().types.get(text) {
+            return Ok(declared.clone());
+        }
+        let declared = self.executor.catalog().declared(text)?;
+        if matches!(&declared, Declared::Value(own) if own.polymorphic().is_some()) {
+            return Err(SqlError::unsupported(format!("a variable cannot have the pseudo-type {text}"))
+                .with_hint("Use parameter%TYPE."));
+        }
+        self.executor.cache().types.insert(text.to_owned(), declared.clone());
+        Ok(declared)
+    }
+
+    pub(crate) async fn run_assignment(
+        &mut self,
+        frame: &mut CallFrame,
+        target: &Target,
+        index: Option<&Sql>,
+        value: &Sql,
+    ) -> Result<(), SqlError> {
+        let mut value = self.evaluate(frame, value).await?;
+        if let Some(index) = index {
+            let array = frame.value(&frame.target(target)?)?.into_datum()?;
+            if array.of.sql == SqlType::Jsonb {
+                return Err(SqlError::unsupported("assignments to subscripts of jsonb are not supported")
+                    .with_hint("Use jsonb_set."));
+            }
+            let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
+            let element = self.convert(value.into_datum()?, &elements_of(&array)?.of)?;
+            value = VariableValue::Scalar(with_element(array, index, &element)?);
+        }
+        self.assign(frame, target, value)
+    }
+
+    pub(crate) fn assign(
+        &mut self,
+        frame: &mut CallFrame,
+        target: &Target,
+        value: VariableValue,
+    ) -> Result<(), SqlError> {
+        if let (None, [outer @ .., name]) = (frame.find(target), target.as_slice())
+            && outer.len() > 1
+        {
+            // `r.c.a` is a field of the composite value in `r.c`.
+            let mut whole = FrameVariable::scalar(&outer.join("."), frame.value(&frame.target(outer)?)?.into_datum()?);
+            self.assign_field(&mut whole, name, value)?;
+            return self.assign(frame, &outer.to_vec(), whole.value);
+        }
+        let VariableReference { variable, field } = frame.target(target)?;
+        let variable = &mut frame.variables[variable];
+        if variable.is_constant {
+            return Err(SqlError::new(
+                ERROR_IN_ASSIGNMENT,
+                format!("variable \"{}\" is declared CONSTANT", variable.names[0]),
+            ));
+        }
+        match field {
+            Some(field) => self.assign_field(variable, &field, value),
+            None => self.store(variable, value),
+        }
+    }
+
+    fn assign_field(
+        &mut self,
+        variable: &mut FrameVariable,
+        field: &str,
+        value: VariableValue,
+    ) -> Result<(), SqlError> {
+        let (position, old) = variable.field(field)?;
+        let new = self.convert(value.into_datum()?, &old.of)?;
+        if let VariableValue::Record(record) = &mut variable.value {
+            (record.values[position], record.is_null) = (new, false);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn store(&mut self, variable: &mut FrameVariable, value: VariableValue) -> Result<(), SqlError> {
+        if variable.not_null && value.is_null() {
+            let message =
+                format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.names[0]);
+            return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, message));
+        }
+        variable.value = self.coerce(value, &variable.declared)?;
+        Ok(())
+    }
+
+    /// Assigns a row to one record, or its fields to several variables.
+    pub(crate) fn assign_row(
+        &mut self,
+        frame: &mut CallFrame,
+        targets: &[Target],
+        row: RecordValue,
+    ) -> Result<(), SqlError> {
+        if let [target] = targets
+            && matches!(frame.value(&frame.target(target)?)?, VariableValue::Record(_))
+        {
+            return self.assign(frame, target, VariableValue::Record(row));
+        }
+        let values = row.values.into_iter().chain(std::iter::repeat_with(|| Datum::text(None)));
+        targets
+            .iter()
+            .zip(values)
+            .try_for_each(|(target, value)| self.assign(frame, target, VariableValue::Scalar(value)))
+    }
+}
+
+pub(crate) fn elements_of(array: &Datum) -> Result<Datum, SqlError> {
+    array
+        .elements()
+        .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.of.shown())))
+}
+
+fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlError> {
+    if !(1..=SUBSCRIPT_MAX).contains(&index) {
+        return Err(SqlError::unsupported(format!("subscripts of assignments must be between 1 and {SUBSCRIPT_MAX}")));
+    }
+    let (old, index) = (elements_of(&array)?.values, index as usize);
+    let (before, behind) = ((index - 1).min(old.len()), index.min(old.len()));
+    let gap = new_null_array(old.data_type(), index - 1 - before);
+    let values = concat(&[&old.slice(0, before), &gap, &element.values, &old.slice(behind, old.len() - behind)])?;
+    let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
+    let list = ListArray::try_new(item, OffsetBuffer::from_lengths([values.len()]), values, None)?;
+    Ok(Datum { values: Arc::new(list), of: array.of })
+}

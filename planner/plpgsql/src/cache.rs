@@ -1,0 +1,121 @@
+//! Parsed and compiled code. The plans of statements are in the gateway's plan cache.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use arrow::datatypes::SchemaRef;
+use datafusion::physical_expr::PhysicalExpr;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::{Callee, Declared};
+use meridian_planner_catalog::routines::datum::Type;
+use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
+use meridian_planner_syntax::routines::program::{Program, Sql};
+use meridian_planner_syntax::routines::routine::Routine;
+use meridian_planner_syntax::statement::Statement;
+
+use crate::frame::{CallFrame, VariableReference};
+use crate::scope::StatementScope;
+
+/// Most prepared statements. A loop can make any number of them with EXECUTE.
+const STATEMENTS_MAX: usize = 4096;
+/// Most variants of one statement, which differ by the types of records or by the variables that are NULL.
+pub(crate) const VARIANTS_MAX: usize = 32;
+/// Most source text of cached bodies, and of cached dynamic statements. Syntax trees are a few hundred times larger.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+
+#[derive(Default)]
+pub struct RoutineCache {
+    /// Bodies by OID, with the definitions from which they were parsed.
+    bodies: BTreeMap<u32, (Routine, Arc<RoutineBody>)>,
+    /// Statements of EXECUTE and casts, by their texts and numbers of parameters.
+    dynamic: HashMap<(String, usize), Arc<Sql>>,
+    prepared: BTreeMap<u64, Vec<Arc<PreparedSql>>>,
+    pub(crate) types: HashMap<String, Declared>,
+}
+
+pub enum RoutineBody {
+    Sql(Vec<Sql>),
+    Program(Program),
+}
+
+/// A statement with the types of its variables.
+pub(crate) struct PreparedSql {
+    pub scope: Arc<StatementScope>,
+    /// The variable that is the whole expression.
+    pub lone_variable: Option<VariableReference>,
+    /// `None` for an expression that needs a plan.
+    pub compiled: OnceLock<Option<CompiledExpression>>,
+    /// The statements by which parameters are NULL. A NULL is a part of a cached plan.
+    pub scoped: Mutex<BTreeMap<Vec<bool>, Arc<[Statement]>>>,
+}
+
+pub(crate) struct CompiledExpression {
+    pub expr: Arc<dyn PhysicalExpr>,
+    pub input: SchemaRef,
+    pub result: Type,
+}
+
+impl RoutineBody {
+    pub fn parse(routine: &Routine) -> Result<Self, SqlError> {
+        if routine.language == "sql" {
+            split_statements(&routine.body).map(Self::Sql)
+        } else {
+            parse_program(&routine.body).map(Self::Program)
+        }
+    }
+}
+
+impl RoutineCache {
+    /// Evicts all that depends on the catalog, the settings or the transaction's start.
+    pub fn invalidate(&mut self) {
+        self.prepared.clear();
+        self.types.clear();
+    }
+
+    pub(crate) fn body(&mut self, callee: &Callee) -> Result<Arc<RoutineBody>, SqlError> {
+        if let Some((_, body)) = self.bodies.get(&callee.oid).filter(|(routine, _)| *routine == callee.routine) {
+            return Ok(Arc::clone(body));
+        }
+        let body = Arc::new(RoutineBody::parse(&callee.routine)?);
+        self.bodies.insert(callee.oid, (callee.routine.clone(), Arc::clone(&body)));
+        Ok(body)
+    }
+
+    /// Whether a session may hold these caches while it is idle.
+    pub fn are_small<'a>(all: impl Iterator<Item = &'a Self>) -> bool {
+        let size = |cache: &Self| {
+            cache.bodies.values().map(|(routine, _)| routine.body.len()).sum::<usize>() + cache.dynamic_bytes()
+        };
+        all.map(size).sum::<usize>() <= TEXT_BYTES_MAX
+    }
+
+    fn dynamic_bytes(&self) -> usize {
+        self.dynamic.keys().map(|(text, _)| text.len()).sum()
+    }
+
+    pub(crate) fn dynamic(&mut self, text: String, parameter_count: usize) -> Arc<Sql> {
+        let key = (text, parameter_count);
+        if let Some(sql) = self.dynamic.get(&key) {
+            return Arc::clone(sql);
+        }
+        if self.dynamic_bytes() > TEXT_BYTES_MAX {
+            for (_, evicted) in self.dynamic.drain() {
+                self.prepared.remove(&evicted.id);
+            }
+        }
+        Arc::clone(self.dynamic.entry(key).or_insert_with_key(|(text, _)| Arc::new(Sql::statement(text))))
+    }
+
+    pub(crate) fn find(&self, sql: &Sql, frame: &CallFrame) -> Option<Arc<PreparedSql>> {
+        self.prepared.get(&sql.id)?.iter().find(|prepared| prepared.scope.serves(frame)).cloned()
+    }
+
+    pub(crate) fn insert(&mut self, sql: &Sql, prepared: Arc<PreparedSql>) {
+        if self.prepared.len() >= STATEMENTS_MAX {
+            self.prepared.clear();
+        }
+        let variants = self.prepared.entry(sql.id).or_default();
+        variants.truncate(VARIANTS_MAX - 1);
+        variants.insert(0, prepared);
+    }
+}

@@ -1,0 +1,118 @@
+//! Converts values for variables, parameters and results.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, new_null_array};
+use meridian_pgtypes::ColumnBuilder;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::datum::{Datum, Type, record_fields};
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::DATATYPE_MISMATCH;
+
+use crate::executor::RoutineInterpreter;
+use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
+
+impl RoutineInterpreter<'_> {
+    /// Converts values as an assignment does: by a cast if there is one, else by way of their text.
+    pub fn convert(&mut self, datum: Datum, wanted: &Type) -> Result<Datum, SqlError> {
+        let (rows, of) = (datum.values.len(), wanted.clone());
+        if datum.of == of && (of.name.is_none() || (of.sql.record().is_some() && of == of.sql.clone().into())) {
+            return Ok(datum);
+        }
+        if datum.values.null_count() == rows && of.name.is_none() {
+            return Ok(Datum { values: new_null_array(&of.sql.arrow(), rows), of });
+        }
+        // The cast to a domain would cut a text that an assignment must refuse.
+        let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
+            true => self.convert(datum, &Type { sql: of.sql.clone(), name: None })?,
+            false if datum.of.is_respelled() && matches!(of.sql, SqlType::Varchar(_) | SqlType::Char(_)) => {
+                self.convert(datum, &SqlType::Text.into())?
+            }
+            false => datum,
+        };
+        if datum.of.is_assigned_by_cast(&of) || of.name.is_some() {
+            let as_text = if of.name.is_some() && of.sql == SqlType::Text { "::text" } else { "" };
+            let sql = self.executor.cache().dynamic(format!("SELECT $1::{}{as_text}", of.shown()), 1);
+            let input =
+                FrameVariable::with("$1", VariableValue::Scalar(datum.clone()), Declared::Value(datum.of.clone()));
+            if let Some(cast) =
+                self.evaluate_simple(&CallFrame { variables: vec![input], ..CallFrame::default() }, &sql, rows)?
+            {
+                return Datum::new(&cast.values, of);
+            }
+        }
+        let (format, mut builder) = (self.executor.format(), ColumnBuilder::new(&of.sql, rows));
+        for row in 0..rows {
+            match datum.row(row).shown(&format) {
+                Some(text) => builder.push_text(text.as_bytes(), &format)?,
+                None => builder.push_null(),
+            }
+        }
+        Ok(Datum { values: builder.finish(), of })
+    }
+
+    /// Converts a value for a variable. The fields of a row are assigned by position.
+    pub(crate) fn coerce(&mut self, value: VariableValue, declared: &Declared) -> Result<VariableValue, SqlError> {
+        let value = match value {
+            VariableValue::Scalar(datum) if datum.of.is_anonymous() => VariableValue::of(datum),
+            other => other,
+        };
+        match (value, declared) {
+            (record @ VariableValue::Record(RecordValue { of: None, .. }), Declared::Value(of))
+                if let Some(fields) = of.fields() =>
+            {
+                let mut row = self.coerce(record, &Declared::Row(fields))?;
+                if let VariableValue::Record(row) = &mut row {
+                    row.of = Some(of.clone()).filter(|own| !own.is_anonymous());
+                }
+                Ok(row)
+            }
+            (value, Declared::Value(of)) => self.convert(value.into_datum()?, of).map(VariableValue::of),
+            (VariableValue::Scalar(datum), _)
+                if datum.of.fields().is_some()
+                    && let record @ VariableValue::Record(_) = VariableValue::of(datum.clone()) =>
+            {
+                self.coerce(record, declared)
+            }
+            (VariableValue::Record(record), Declared::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
+                let mut row = RecordValue { is_null: record.is_null, ..RecordValue::null(fields) };
+                for (field, value) in row.values.iter_mut().zip(record.values) {
+                    *field = self.convert(value, &field.of)?;
+                }
+                Ok(VariableValue::Record(row))
+            }
+            (record @ VariableValue::Record(_), _) => Ok(record),
+            (value, _) if value.is_null() => Ok(VariableValue::null(declared)),
+            (value, Declared::Row(fields)) => {
+                let values = self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, of)| of))?;
+                Ok(VariableValue::Record(RecordValue { fields: Arc::clone(fields), values, is_null: false, of: None }))
+            }
+            _ => Err(SqlError::new(DATATYPE_MISMATCH, "cannot assign non-composite value to a record variable")),
+        }
+    }
+
+    /// The fields of a row. A string is read as one.
+    pub(crate) fn fields_of(&self, value: VariableValue) -> Result<Vec<Datum>, SqlError> {
+        match value {
+            VariableValue::Record(record) => Ok(record.values),
+            VariableValue::Scalar(datum) if let Some((_, values)) = datum.fields() => Ok(values),
+            VariableValue::Scalar(datum) => datum
+                .shown(&self.executor.format())
+                .and_then(|text| record_fields(&text))
+                .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, "cannot use a non-composite value as a row")),
+        }
+    }
+
+    pub fn convert_row<'a>(
+        &mut self,
+        row: Vec<Datum>,
+        wanted: impl ExactSizeIterator<Item = &'a Type>,
+    ) -> Result<Vec<Datum>, SqlError> {
+        if row.len() != wanted.len() {
+            return Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")
+                .with_detail(format!("{} columns were returned, but {} were expected.", row.len(), wanted.len())));
+        }
+        row.into_iter().zip(wanted).map(|(values, of)| self.convert(values, of)).collect()
+    }
+}

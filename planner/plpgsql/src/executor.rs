@@ -1,0 +1,124 @@
+//! The interpreter, and all that it asks of a session.
+
+use std::sync::Arc;
+
+use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
+use meridian_pgtypes::Format;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Notice, Outcome};
+use meridian_planner_binder::variables::VariableScope;
+use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::statement::Statement;
+
+use crate::cache::RoutineCache;
+
+/// Free stack for each statement of a routine. The limits of statements are made for the 32 MiB of a node's threads.
+const STACK_BYTES_MIN: usize = 26 << 20;
+
+pub type SqlFuture<'a, T> = BoxFuture<'a, Result<T, SqlError>>;
+
+pub struct RoutineInterpreter<'e> {
+    pub(crate) executor: Box<dyn StatementExecutor + 'e>,
+}
+
+/// Runs the SQL of routines, within the transaction of the calling statement.
+pub trait StatementExecutor: Send {
+    /// The cache for the current role and settings.
+    fn cache(&mut self) -> &mut RoutineCache;
+
+    fn catalog(&self) -> StatementCatalog;
+
+    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a>;
+
+    fn format(&self) -> Format;
+
+    /// A new reservation within the memory of statements.
+    fn memory(&self) -> MemoryReservation;
+
+    fn check_canceled(&self) -> Result<(), SqlError>;
+
+    fn notify(&self, notice: Notice) -> Result<(), SqlError>;
+
+    fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError>;
+
+    fn execute<'a>(&'a mut self, statement: NestedStatement<'a>) -> SqlFuture<'a, Outcome>;
+
+    /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
+    fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
+
+    fn call<'a>(&'a mut self, call: &'a Call, variables: &'a VariableValues) -> SqlFuture<'a, Vec<ProcedureOutput>>;
+
+    /// Runs a routine that the gateway implements itself, and returns its rows.
+    fn call_internal<'a>(&'a mut self, callee: &'a Callee, arguments: Vec<Datum>) -> SqlFuture<'a, Vec<Vec<Datum>>>;
+
+    /// Begins a block. If that succeeds, [`Self::leave`] must follow.
+    fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()>;
+
+    fn leave(&mut self, end: BlockEnd) -> SqlFuture<'_, ()>;
+
+    /// COMMIT or ROLLBACK, and the start of the next transaction.
+    fn end_transaction(&mut self, commits: bool) -> SqlFuture<'_, ()>;
+}
+
+#[derive(Clone, Copy)]
+pub struct NestedStatement<'a> {
+    pub statement: &'a Statement,
+    /// The statement as the audit log shows it.
+    pub text: &'a str,
+    pub variables: &'a VariableValues,
+}
+
+#[derive(Default)]
+pub struct VariableValues {
+    pub scope: Option<Arc<dyn VariableScope>>,
+    pub parameters: Vec<ScalarValue>,
+}
+
+pub struct CursorOptions {
+    /// `None` for a name that the session chooses.
+    pub name: Option<String>,
+    pub scrolls: bool,
+    /// Whether the cursor belongs to a FOR loop, and so outlasts a COMMIT within that loop.
+    pub is_pinned: bool,
+}
+
+pub struct ProcedureOutput {
+    /// Position of the parameter's argument in the CALL; `None` if it has none.
+    pub argument: Option<usize>,
+    pub value: Datum,
+}
+
+#[derive(Clone, Copy)]
+pub enum BlockKind<'a> {
+    /// A block with EXCEPTION.
+    Subtransaction,
+    /// The body of a routine that has a role or settings of its own.
+    Routine(&'a Callee),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BlockEnd {
+    Succeeded,
+    Failed,
+    /// A handler has caught an error, so the block's changes are undone.
+    Caught,
+}
+
+impl<'e> RoutineInterpreter<'e> {
+    pub fn new(executor: impl StatementExecutor + 'e) -> Self {
+        Self { executor: Box::new(executor) }
+    }
+}
+
+/// Polls a future on a new stack when nested code has used much of the current one.
+pub fn with_stack<'a, T: 'a>(mut work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
+    Box::pin(std::future::poll_fn(move |context| {
+        stacker::maybe_grow(STACK_BYTES_MIN, 2 * STACK_BYTES_MIN, || work.as_mut().poll(context))
+    }))
+}

@@ -1,0 +1,425 @@
+//! Interprets PL/pgSQL.
+
+use std::sync::Arc;
+
+use arrow::array::Array;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_syntax::routines::program::{
+    Block, Declaration, Destination, Iteration, Line, Program, SUBJECT, Source, Sql, Step, Target,
+};
+use meridian_planner_syntax::routines::statement::CodeStatement;
+use meridian_planner_syntax::statement::{Direction, Statement};
+use meridian_proto::sqlstate::{
+    ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, INVALID_PARAMETER_VALUE, NO_DATA_FOUND, NULL_VALUE_NOT_ALLOWED,
+    SYNTAX_ERROR, TOO_MANY_ROWS,
+};
+
+use crate::assign::elements_of;
+use crate::cursors::refcursor;
+use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, with_stack};
+use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
+use crate::raise::{caught, diagnostic};
+
+/// Where execution goes on after a statement.
+pub(crate) enum StepFlow {
+    Next,
+    Exit(Option<String>),
+    Continue(Option<String>),
+    Return(Option<VariableValue>),
+}
+
+/// The turns of a running loop.
+enum Turns<'a> {
+    While(Option<&'a Sql>),
+    Range { from: i64, step: i64, count: usize },
+    Rows(&'a [Target], ResultRows),
+    Elements(&'a Target, Datum),
+    Cursor(String),
+}
+
+impl RoutineInterpreter<'_> {
+    pub(crate) async fn run_program(&mut self, frame: &mut CallFrame, program: &Program) -> Result<StepFlow, SqlError> {
+        (frame.on_conflict, frame.found, frame.at) = (program.on_conflict, frame.variables.len(), (1, "DECLARE"));
+        frame.moves_backward = program.moves_backward;
+        frame.variables.push(FrameVariable::scalar("found", Datum::flag(false)));
+        self.run_block(frame, &program.block).await.map_err(|error| frame.located(error, frame.at))
+    }
+
+    async fn run_block(&mut self, frame: &mut CallFrame, block: &Block) -> Result<StepFlow, SqlError> {
+        for declaration in &block.declarations {
+            self.declare_variable(frame, declaration, block.label.as_deref()).await?;
+        }
+        let flow = match block.handlers.is_empty() {
+            true => self.run_lines(frame, &block.body).await?,
+            false => Box::pin(self.run_guarded(frame, block)).await?,
+        };
+        Ok(if matches!(&flow, StepFlow::Exit(label @ Some(_)) if *label == block.label) {
+            StepFlow::Next
+        } else {
+            flow
+        })
+    }
+
+    async fn declare_variable(
+        &mut self,
+        frame: &mut CallFrame,
+        declaration: &Declaration,
+        label: Option<&str>,
+    ) -> Result<(), SqlError> {
+        match declaration {
+            Declaration::Alias { name, of } => {
+                let variable = frame.target(of)?.variable;
+                if !frame.variables[variable].is_named(name) {
+                    frame.variables[variable].names.push(name.as_str().into());
+                }
+            }
+            Declaration::Cursor { name, .. } => {
+                frame.variables.push(FrameVariable {
+                    label: label.map(Arc::from),
+                    ..FrameVariable::scalar(name, refcursor(name))
+                });
+            }
+            Declaration::Variable { name, type_name, is_constant, not_null, value } => {
+                let mut variable = FrameVariable::new(name, self.type_in(frame, type_name)?);
+                (variable.label, variable.is_constant, variable.not_null) =
+                    (label.map(Arc::from), *is_constant, *not_null);
+                let value = match value {
+                    Some(sql) => self.evaluate(frame, sql).await?,
+                    None => variable.value.clone(),
+                };
+                self.store(&mut variable, value)?;
+                frame.variables.push(variable);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a block with handlers. A caught error undoes the block's changes of the database, but not of variables.
+    async fn run_guarded(&mut self, frame: &mut CallFrame, block: &Block) -> Result<StepFlow, SqlError> {
+        self.executor.enter(BlockKind::Subtransaction).await?;
+        let error = match self.run_lines(frame, &block.body).await {
+            Ok(flow) => return self.executor.leave(BlockEnd::Succeeded).await.map(|()| flow),
+            Err(error) => error,
+        };
+        let Some(handler) = block.handlers.iter().find(|handler| handler.catches(&error.sqlstate)) else {
+            return self.executor.leave(BlockEnd::Failed).await.and(Err(error));
+        };
+        self.executor.leave(BlockEnd::Caught).await?;
+        frame.variables.push(FrameVariable::scalar("sqlstate", Datum::text(Some(&error.sqlstate))));
+        frame.variables.push(FrameVariable::scalar("sqlerrm", Datum::text(Some(&error.message))));
+        let outer = frame.caught.replace((error, frame.at));
+        let result = self.run_lines(frame, &handler.body).await;
+        frame.caught = outer;
+        result
+    }
+
+    fn run_lines<'a>(
+        &'a mut self,
+        frame: &'a mut CallFrame,
+        lines: &'a [Line],
+    ) -> BoxFuture<'a, Result<StepFlow, SqlError>> {
+        with_stack(Box::pin(async move {
+            // A loop without statements of SQL would never yield or end.
+            tokio::task::coop::consume_budget().await;
+            self.executor.check_canceled()?;
+            let in_scope = frame.variables.len();
+            for line in lines {
+                frame.at = (line.number, line.step.title());
+                let flow = self.run_step(frame, &line.step).await;
+                frame.variables.truncate(in_scope);
+                if !matches!(flow, Ok(StepFlow::Next)) {
+                    return flow;
+                }
+            }
+            Ok(StepFlow::Next)
+        }))
+    }
+
+    async fn run_step(&mut self, frame: &mut CallFrame, step: &Step) -> Result<StepFlow, SqlError> {
+        match step {
+            Step::Block(block) => return self.run_block(frame, block).await,
+            Step::Loop { label, over, body } => return self.run_loop(frame, label.as_deref(), over, body).await,
+            Step::Choose { subject, branches, otherwise } => {
+                let chosen = self.choose_branch(frame, subject.as_ref(), branches).await?.or(otherwise.as_ref());
+                return self
+                    .run_lines(frame, chosen.ok_or_else(|| SqlError::new(CASE_NOT_FOUND, "case not found"))?)
+                    .await;
+            }
+            Step::Leave { continues, label, condition } => {
+                if self.holds_if_any(frame, condition.as_ref()).await? {
+                    return Ok(if *continues {
+                        StepFlow::Continue(label.clone())
+                    } else {
+                        StepFlow::Exit(label.clone())
+                    });
+                }
+            }
+            Step::Return(value) => return self.evaluate_if_any(frame, value.as_ref()).await.map(StepFlow::Return),
+            Step::ReturnNext(value) => {
+                check_returns_set(frame, step)?;
+                let value = self.evaluate_if_any(frame, value.as_ref()).await?;
+                self.return_row(frame, value)?;
+            }
+            Step::ReturnQuery(source) => {
+                check_returns_set(frame, step)?;
+                let rows = self.run_source(frame, source).await?;
+                note_count(frame, &rows, true);
+                self.return_rows(frame, rows.columns)?;
+            }
+            Step::Assign { target, index, value } => self.run_assignment(frame, target, index.as_ref(), value).await?,
+            Step::Raise(raise) => self.raise(frame, raise).await?,
+            Step::RaiseAgain => {
+                let (error, at) = caught(frame, "RAISE without parameters")?;
+                frame.at = at;
+                return Err(error);
+            }
+            Step::Assert { condition, message } => self.run_assertion(frame, condition, message.as_ref()).await?,
+            Step::Perform(sql) => {
+                let rows = self.run_sql(frame, sql).await?;
+                note_count(frame, &rows, true);
+            }
+            Step::Open(open) => drop(Box::pin(self.open(frame, open, false)).await?),
+            Step::Fetch { variable, motion, targets } => {
+                Box::pin(self.run_fetch(frame, variable, motion, targets.as_deref())).await?
+            }
+            Step::Close(variable) => {
+                let name = self.assigned_cursor_name(frame, variable)?;
+                self.close(name).await?;
+            }
+            Step::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
+            Step::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,
+            Step::Diagnostics(items) => {
+                for (target, item) in items {
+                    let value = Datum::text(Some(&diagnostic(frame, item)?));
+                    self.assign(frame, target, VariableValue::Scalar(value))?;
+                }
+            }
+            Step::EndTransaction { commits } => self.executor.end_transaction(*commits).await?,
+        }
+        Ok(StepFlow::Next)
+    }
+
+    async fn evaluate_if_any(
+        &mut self,
+        frame: &CallFrame,
+        sql: Option<&Sql>,
+    ) -> Result<Option<VariableValue>, SqlError> {
+        let Some(sql) = sql else { return Ok(None) };
+        self.evaluate(frame, sql).await.map(Some)
+    }
+
+    async fn choose_branch<'a>(
+        &mut self,
+        frame: &mut CallFrame,
+        subject: Option<&Sql>,
+        branches: &'a [(Sql, Vec<Line>)],
+    ) -> Result<Option<&'a Vec<Line>>, SqlError> {
+        if let Some(subject) = self.evaluate_if_any(frame, subject).await? {
+            frame.declare(SUBJECT, subject);
+        }
+        for (condition, lines) in branches {
+            if self.holds(frame, condition).await? {
+                return Ok(Some(lines));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn run_loop(
+        &mut self,
+        frame: &mut CallFrame,
+        label: Option<&str>,
+        over: &Iteration,
+        body: &[Line],
+    ) -> Result<StepFlow, SqlError> {
+        let turns = self.turns(frame, over, label).await?;
+        let flow = self.run_turns(frame, label, &turns, body).await;
+        let Turns::Cursor(name) = turns else { return flow };
+        let closed = self.close(name).await;
+        flow.and_then(|flow| closed.map(|()| flow))
+    }
+
+    async fn run_turns(
+        &mut self,
+        frame: &mut CallFrame,
+        label: Option<&str>,
+        turns: &Turns<'_>,
+        body: &[Line],
+    ) -> Result<StepFlow, SqlError> {
+        let is_own = |named: &Option<String>| named.is_none() || named.as_deref() == label;
+        let (mut count, mut flow) = (0, StepFlow::Next);
+        while matches!(flow, StepFlow::Next) && self.begin_turn(frame, turns, count).await? {
+            count += 1;
+            match self.run_lines(frame, body).await? {
+                StepFlow::Continue(named) if is_own(&named) => {}
+                StepFlow::Exit(named) if is_own(&named) => break,
+                other => flow = other,
+            }
+        }
+        if !matches!(turns, Turns::While(_)) {
+            frame.set_found(count);
+        }
+        Ok(flow)
+    }
+
+    async fn turns<'a>(
+        &mut self,
+        frame: &mut CallFrame,
+        over: &'a Iteration,
+        label: Option<&str>,
+    ) -> Result<Turns<'a>, SqlError> {
+        Ok(match over {
+            Iteration::While(condition) => Turns::While(condition.as_ref()),
+            Iteration::Rows { targets, source } => {
+                Turns::Rows(targets, with_columns(self.run_source(frame, source).await?)?)
+            }
+            Iteration::Cursor { record, open } => {
+                let name = Box::pin(self.open(frame, open, true)).await?;
+                frame.variables.push(FrameVariable {
+                    label: label.map(Arc::from),
+                    ..FrameVariable::new(record, Declared::Record)
+                });
+                Turns::Cursor(name)
+            }
+            Iteration::Elements { target, array } => {
+                let array = self.evaluate_scalar(frame, array).await?;
+                if array.is_null() {
+                    return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
+                }
+                Turns::Elements(target, elements_of(&array)?)
+            }
+            Iteration::Range { name, is_reverse, from, to, by } => {
+                let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
+                let to = i64::from(self.evaluate_integer(frame, to, "upper bound of FOR loop").await?);
+                let by = match by {
+                    Some(by) => i64::from(self.evaluate_integer(frame, by, "BY value of FOR loop").await?),
+                    None => 1,
+                };
+                if by <= 0 {
+                    return Err(SqlError::new(
+                        INVALID_PARAMETER_VALUE,
+                        "BY value of FOR loop must be greater than zero",
+                    ));
+                }
+                let (step, distance) = if *is_reverse { (-by, from - to) } else { (by, to - from) };
+                frame.variables.push(FrameVariable {
+                    label: label.map(Arc::from),
+                    ..FrameVariable::scalar(name, Datum::integer(0))
+                });
+                Turns::Range { from, step, count: usize::try_from(distance.div_euclid(by) + 1).unwrap_or(0) }
+            }
+        })
+    }
+
+    /// Sets the variables of a loop for a turn. Returns false behind the last one.
+    async fn begin_turn(&mut self, frame: &mut CallFrame, turns: &Turns<'_>, turn: usize) -> Result<bool, SqlError> {
+        match turns {
+            Turns::While(condition) => return self.holds_if_any(frame, *condition).await,
+            Turns::Range { from, step, count } if turn < *count => {
+                let last = frame.variables.len() - 1;
+                frame.variables[last].value = VariableValue::Scalar(Datum::integer((from + step * turn as i64) as i32));
+            }
+            Turns::Rows(targets, rows) if turn < rows.count => self.assign_row(frame, targets, rows.record(turn))?,
+            // A query without rows sets the variables to NULL.
+            Turns::Rows(targets, rows) if turn == 0 => {
+                return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
+            }
+            Turns::Elements(target, all) if turn < all.values.len() => {
+                self.assign(frame, target, VariableValue::Scalar(all.row(turn)))?
+            }
+            Turns::Cursor(name) => {
+                let rows = self.fetch(name.clone(), Direction::Forward(1), false).await?;
+                let last = frame.variables.len() - 1;
+                frame.variables[last].value = VariableValue::Record(rows.record(0));
+                return Ok(rows.count > 0);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    async fn run_assertion(
+        &mut self,
+        frame: &CallFrame,
+        condition: &Sql,
+        message: Option<&Sql>,
+    ) -> Result<(), SqlError> {
+        if self.holds(frame, condition).await? {
+            return Ok(());
+        }
+        let message = match message {
+            Some(message) => self.evaluate_text(frame, message).await?,
+            None => None,
+        };
+        Err(SqlError::new(ASSERT_FAILURE, message.as_deref().unwrap_or("assertion failed")))
+    }
+
+    async fn run_into(
+        &mut self,
+        frame: &mut CallFrame,
+        source: &Source,
+        into: Option<&Destination>,
+    ) -> Result<(), SqlError> {
+        let (rows, is_static) = (self.run_source(frame, source).await?, matches!(source, Source::Static(_)));
+        note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));
+        let Some(into) = into else {
+            let unused = || {
+                SqlError::new(SYNTAX_ERROR, "query has no destination for result data")
+                    .with_hint("Use PERFORM to discard rows.")
+            };
+            return if is_static && !rows.columns.is_empty() { Err(unused()) } else { Ok(()) };
+        };
+        let has_written = is_static && ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| rows.tag.starts_with(verb));
+        match rows.count {
+            0 if into.is_strict => Err(SqlError::new(NO_DATA_FOUND, "query returned no rows")),
+            2.. if into.is_strict || has_written => {
+                Err(SqlError::new(TOO_MANY_ROWS, "query returned more than one row"))
+            }
+            _ => self.assign_row(frame, &into.targets, with_columns(rows)?.record(0)),
+        }
+    }
+
+    /// Calls a procedure, and assigns its outputs to the variables that were passed for them.
+    async fn run_call(
+        &mut self,
+        frame: &mut CallFrame,
+        call: &Sql,
+        targets: &[Option<Target>],
+    ) -> Result<(), SqlError> {
+        let runnable = self.runnable(frame, call)?;
+        let call = match &*runnable.statements {
+            [Statement::Code(code)] if let CodeStatement::Call(call) = code.as_ref() => call,
+            _ => return self.run(runnable).await.map(drop),
+        };
+        for ProcedureOutput { argument, value } in self.executor.call(call, &runnable.variables).await? {
+            let target = argument.and_then(|position| targets.get(position)?.as_ref());
+            let unwritable =
+                || SqlError::new(SYNTAX_ERROR, "the argument for an output parameter of a procedure is not writable");
+            self.assign(frame, target.ok_or_else(unwritable)?, VariableValue::Scalar(value))?;
+        }
+        Ok(())
+    }
+}
+
+fn note_count(frame: &mut CallFrame, rows: &ResultRows, sets_found: bool) {
+    frame.row_count = rows.count;
+    if sets_found {
+        frame.set_found(rows.count);
+    }
+}
+
+fn with_columns(rows: ResultRows) -> Result<ResultRows, SqlError> {
+    if rows.columns.is_empty() {
+        Err(SqlError::new(SYNTAX_ERROR, "the statement cannot return data"))
+    } else {
+        Ok(rows)
+    }
+}
+
+fn check_returns_set(frame: &CallFrame, step: &Step) -> Result<(), SqlError> {
+    let refusal = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
+    frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(refusal)
+}

@@ -1,0 +1,202 @@
+//! The variables that one statement names, as its parameters. A scope serves all frames whose variables have its types.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray};
+use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
+use meridian_pgtypes::records::{unpack, unpacked_type};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::types::{self, Domains, Enums};
+use meridian_planner_binder::variables::{ScopedVariable, VariableParameter, VariableScope};
+use meridian_planner_catalog::routines::datum::{Fields, Type};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::routines::names::parameter_name;
+use meridian_planner_syntax::routines::program::OnConflict;
+use meridian_planner_syntax::routines::qualified;
+use meridian_proto::SqlType;
+use meridian_proto::types::ARRAY_OID_BIT;
+
+use crate::frame::{CallFrame, VariableReference, VariableValue};
+
+#[derive(Debug, Default)]
+pub(crate) struct StatementScope {
+    on_conflict: OnConflict,
+    by_name: BTreeMap<Vec<String>, Result<ScopedVariable, SqlError>>,
+    parameters: Vec<(ValueSource, Type, VariableParameter)>,
+    /// The variables that any name may mean, by their positions in the frame.
+    expected: Vec<(usize, VariableType)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ValueSource {
+    variable: usize,
+    /// `None` for a scalar, and for the marker of a record.
+    field: Option<usize>,
+}
+
+#[derive(Debug)]
+enum VariableType {
+    Scalar(Type),
+    Record(Fields, Option<Type>),
+}
+
+struct ScopeBuilder<'a> {
+    scope: StatementScope,
+    frame: &'a CallFrame,
+    catalog: &'a dyn Fn() -> StatementCatalog,
+    user_types: Option<(Enums, Domains)>,
+}
+
+impl VariableScope for StatementScope {
+    fn on_conflict(&self) -> OnConflict {
+        self.on_conflict
+    }
+
+    fn find(&self, name: &[String]) -> Option<&Result<ScopedVariable, SqlError>> {
+        self.by_name.get(name)
+    }
+}
+
+impl StatementScope {
+    /// `names` are all dotted names of the statement.
+    pub(crate) fn new(frame: &CallFrame, names: &[Vec<String>], catalog: &dyn Fn() -> StatementCatalog) -> Self {
+        let mut scope = Self { on_conflict: frame.on_conflict, ..Self::default() };
+        for (position, variable) in frame.variables.iter().enumerate() {
+            if names.iter().flatten().any(|part| variable.is_named(part)) {
+                scope.expected.push((position, VariableType::of(&variable.value)));
+            }
+        }
+        let mut builder = ScopeBuilder { scope, frame, catalog, user_types: None };
+        names.iter().for_each(|name| builder.add_name(name));
+        let mut scope = builder.scope;
+        // A cached plan numbers its lifted constants after the parameters, where they must not meet a `$n` of the text.
+        let highest = scope.by_name.keys().filter_map(|name| name[0].strip_prefix('$')?.parse().ok()).max();
+        while scope.parameters.len() < highest.unwrap_or(0).min(frame.variables.len()) {
+            scope.parameters.extend_from_within(..1);
+        }
+        scope
+    }
+
+    pub(crate) fn serves(&self, frame: &CallFrame) -> bool {
+        self.expected.iter().all(|(position, expected)| {
+            match (expected, frame.variables.get(*position).map(|variable| &variable.value)) {
+                (VariableType::Scalar(expected), Some(VariableValue::Scalar(datum))) => *expected == datum.of,
+                (VariableType::Record(fields, composite), Some(VariableValue::Record(record))) => {
+                    (Arc::ptr_eq(fields, &record.fields) || *fields == record.fields) && *composite == record.of
+                }
+                _ => false,
+            }
+        })
+    }
+
+    /// The parameters' values, with structs for records.
+    pub(crate) fn values(&self, frame: &CallFrame) -> Result<Vec<ArrayRef>, SqlError> {
+        let value = |(source, ..): &(ValueSource, _, _)| {
+            let datum = match (&frame.variables[source.variable].value, source.field) {
+                (VariableValue::Scalar(datum), _) => datum,
+                (VariableValue::Record(record), Some(field)) => &record.values[field],
+                (VariableValue::Record(record), None) => {
+                    return Ok(Arc::new(BooleanArray::from(vec![(!record.is_null).then_some(true)])) as ArrayRef);
+                }
+            };
+            Ok(unpack(&datum.of.sql, &datum.values)?)
+        };
+        self.parameters.iter().map(value).collect()
+    }
+
+    pub(crate) fn schema(&self) -> SchemaRef {
+        let types = self.parameters.iter().map(|(_, held, _)| unpacked_type(&held.sql));
+        let fields = types.enumerate().map(|(index, held)| ArrowField::new(format!("${}", index + 1), held, true));
+        Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+
+    /// All that the binder can learn from the scope, as a part of the key of a cached plan.
+    pub(crate) fn key(&self) -> String {
+        let names = self.by_name.iter().map(|(name, variable)| match variable {
+            Ok(ScopedVariable::Value(parameter)) => format!("{name:?}{}", parameter.index),
+            other => format!("{name:?}{other:?}"),
+        });
+        let types =
+            self.parameters.iter().map(|(.., VariableParameter { declared, domain_oid, is_zero_based, .. })| {
+                format!("{:?}", (&declared.of, declared.typmod, domain_oid, is_zero_based))
+            });
+        names.chain(types).chain([format!("{:?}", self.on_conflict)]).collect()
+    }
+}
+
+impl VariableType {
+    fn of(value: &VariableValue) -> Self {
+        match value {
+            VariableValue::Scalar(datum) => Self::Scalar(datum.of.clone()),
+            VariableValue::Record(record) => Self::Record(Arc::clone(&record.fields), record.of.clone()),
+        }
+    }
+}
+
+impl ScopeBuilder<'_> {
+    /// Adds the longest beginning of a name that means a variable. The binder takes the rest for fields.
+    fn add_name(&mut self, name: &[String]) {
+        let mut prefixes = (1..=name.len()).rev().map(|length| &name[..length]);
+        let Some((name, reference)) = prefixes.find_map(|prefix| Some((prefix, self.frame.find(prefix)?))) else {
+            return;
+        };
+        let variable = self.variable(&reference);
+        if variable.is_err() {
+            // A statement without any parameter has no scope.
+            self.parameter(reference.variable, None, &SqlType::Bool.into());
+        }
+        self.scope.by_name.insert(name.to_vec(), variable);
+    }
+
+    fn variable(&mut self, reference: &VariableReference) -> Result<ScopedVariable, SqlError> {
+        let position = reference.variable;
+        let variable = &self.frame.variables[position];
+        Ok(match (&variable.value, &reference.field) {
+            (VariableValue::Scalar(datum), _) => ScopedVariable::Value(self.parameter(position, None, &datum.of)),
+            (VariableValue::Record(_), Some(name)) => {
+                let (field, datum) = variable.field(name)?;
+                ScopedVariable::Value(self.parameter(position, Some(field), &datum.of))
+            }
+            (VariableValue::Record(record), None) => {
+                let fields = record.fields.iter().enumerate();
+                ScopedVariable::Record {
+                    fields: fields.map(|(field, (_, own))| self.parameter(position, Some(field), own)).collect(),
+                    marker: self.parameter(position, None, &SqlType::Bool.into()),
+                    of: self.bound(&record.own_type()).0.of,
+                }
+            }
+        })
+    }
+
+    fn parameter(&mut self, variable: usize, field: Option<usize>, own: &Type) -> VariableParameter {
+        let source = ValueSource { variable, field };
+        if let Some((.., known)) = self.scope.parameters.iter().find(|(known, ..)| *known == source) {
+            return known.clone();
+        }
+        let index = self.scope.parameters.len();
+        let (declared, domain_oid) = self.bound(own);
+        let held = if own.sql == SqlType::Text { types::Type::Text } else { declared.of.held_by_routines() };
+        let is_zero_based = self.frame.variables[variable].is_zero_based;
+        let parameter = VariableParameter { index, declared, held, domain_oid, is_zero_based };
+        self.scope.by_name.insert(vec![parameter_name(index)], Ok(ScopedVariable::Value(parameter.clone())));
+        self.scope.parameters.push((source, own.clone(), parameter.clone()));
+        parameter
+    }
+
+    /// The binder's type, and the OID of its domain.
+    fn bound(&mut self, own: &Type) -> (types::Field, Option<u32>) {
+        if own.name.is_none() && own.sql.record().is_none() {
+            return (own.bound("", &Enums::default()), None);
+        }
+        let (enums, domains) = self.user_types.get_or_insert_with(|| {
+            let catalog = (self.catalog)();
+            (catalog.enums(), Relations::objects(&catalog).domains())
+        });
+        let name = own.name.as_deref().unwrap_or_default();
+        let (name, array_bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
+        let domain = domains.0.iter().find(|domain| qualified(&domain.namespace, &domain.name) == name);
+        (own.bound("", enums), domain.map(|domain| domain.oid | array_bit))
+    }
+}

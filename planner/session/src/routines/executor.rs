@@ -1,0 +1,314 @@
+//! Runs the statements of routines in a session.
+
+use std::any::Any;
+use std::sync::{Arc, PoisonError};
+
+use datafusion::execution::memory_pool::MemoryReservation;
+use meridian_pgtypes::Format;
+use meridian_planner_base::activity::Doing;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{Notice, Outcome};
+use meridian_planner_base::settings::Settings;
+use meridian_planner_base::statement_text::mentions_password;
+use meridian_planner_catalog::actor::role_name;
+use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::plan::Planning;
+use meridian_planner_plpgsql::cache::RoutineCache;
+use meridian_planner_plpgsql::executor::{
+    BlockEnd, BlockKind, CursorOptions, NestedStatement, ProcedureOutput, RoutineInterpreter, SqlFuture,
+    StatementExecutor, VariableValues,
+};
+use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::statement::Statement;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, INVALID_CURSOR_DEFINITION, INVALID_TRANSACTION_TERMINATION, UNDEFINED_OBJECT,
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use super::state::{Level, changes_rows};
+use crate::session::Session;
+use crate::stream::{cancellable, check, forwarding, with_cancel};
+use crate::transaction::open::Extent;
+use crate::transaction::savepoints::Mark;
+
+pub(crate) struct RoutineExecutor<'s> {
+    pub(super) session: &'s mut Session,
+    /// The blocks that have been entered, each with the level around it.
+    blocks: Vec<(Level, EnteredBlock)>,
+}
+
+enum EnteredBlock {
+    Subtransaction {
+        mark: Box<Mark>,
+        settings: Settings,
+        cursor_mark: u64,
+    },
+    /// The former values of the settings that a routine has changed.
+    Routine(Vec<(String, String)>),
+}
+
+pub(super) fn interpreter(session: &mut Session) -> RoutineInterpreter<'_> {
+    RoutineInterpreter::new(RoutineExecutor::new(session))
+}
+
+impl StatementExecutor for RoutineExecutor<'_> {
+    fn cache(&mut self) -> &mut RoutineCache {
+        let set_config_count = self.session.settings().set_config_count;
+        let code = &mut self.session.code;
+        if std::mem::replace(&mut code.cache.set_config_count, set_config_count) != set_config_count {
+            code.cache.invalidate();
+        }
+        code.cache.by_scope.entry(code.level.scope).or_default()
+    }
+
+    fn catalog(&self) -> StatementCatalog {
+        self.session.current_catalog()
+    }
+
+    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a> {
+        self.session.planning(catalog)
+    }
+
+    fn format(&self) -> Format {
+        self.session.format()
+    }
+
+    fn memory(&self) -> MemoryReservation {
+        self.session.code_memory()
+    }
+
+    fn check_canceled(&self) -> Result<(), SqlError> {
+        check(&self.session.code.cancel())
+    }
+
+    fn notify(&self, notice: Notice) -> Result<(), SqlError> {
+        if notice.severity == "LOG" {
+            info!(user = self.session.user, text = notice.message, "RAISE LOG");
+        }
+        if !self.session.settings().tells(notice.severity) {
+            return Ok(());
+        }
+        self.session.notices.lock().unwrap_or_else(PoisonError::into_inner).raise(notice, &self.session.memory_pool())
+    }
+
+    fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
+        self.session.parse(text)
+    }
+
+    fn execute<'a>(&'a mut self, nested: NestedStatement<'a>) -> SqlFuture<'a, Outcome> {
+        Box::pin(async move {
+            let cancel = self.session.code.cancel();
+            match nested.statement {
+                // A cursor has its snapshot, so these need not end a run of INSERTs.
+                Statement::Fetch { name, direction, moves } => self
+                    .session
+                    .fetch(name, *direction, *moves, &cancel)
+                    .await
+                    .map(|fetched| until_canceled(fetched, cancel.clone())),
+                Statement::CloseCursor { name } => self.session.cursors.close(name.as_deref()),
+                Statement::Call(call)
+                    if self.session.code.is_nested()
+                        && called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some() =>
+                {
+                    Box::pin(self.run_refresh(nested)).await
+                }
+                _ => self.run_nested(nested).await,
+            }
+        })
+    }
+
+    fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {
+        Box::pin(async move {
+            let name = self.session.cursors.free_name(options.name)?;
+            let cancel = self.session.code.cancel();
+            let stop = CancellationToken::new();
+            self.session.code.detach_host(&stop);
+            let outcome = forwarding(&cancel, &stop, self.run_nested(query)).await;
+            self.session.code.attach_host();
+            let Outcome::Rows { columns, schema, rows, .. } = outcome? else {
+                return Err(SqlError::new(INVALID_CURSOR_DEFINITION, "cannot open a statement without rows as cursor"));
+            };
+            let cursors = &self.session.cursors;
+            cursors.open(&name, (columns, schema, rows), stop, options.scrolls, &self.session.memory_pool());
+            if options.is_pinned && self.session.code.level.may_commit {
+                cancellable(&cancel, cursors.pin(&name)).await?;
+            }
+            Ok(name)
+        })
+    }
+
+    fn call<'a>(&'a mut self, call: &'a Call, variables: &'a VariableValues) -> SqlFuture<'a, Vec<ProcedureOutput>> {
+        Box::pin(async move {
+            self.session.code.running = Default::default();
+            let outer = self.enter_scope(variables);
+            let called = self.call_procedure(call, &variables.parameters).await;
+            self.session.code.level.variables = outer;
+            Ok(called?.1)
+        })
+    }
+
+    fn call_internal<'a>(&'a mut self, callee: &'a Callee, arguments: Vec<Datum>) -> SqlFuture<'a, Vec<Vec<Datum>>> {
+        Box::pin(async move { self.distributed_exec(&arguments, callee.routine.is_procedure).await })
+    }
+
+    fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()> {
+        Box::pin(async move {
+            // INSERTs must not share a run with those of another subtransaction, role or search path.
+            self.session.end_run(false).await?;
+            let outer = self.session.code.level.clone();
+            let entered = match block {
+                BlockKind::Routine(callee) => self.enter_routine(callee)?,
+                BlockKind::Subtransaction => {
+                    let mark = Box::new(self.session.open_mut()?.mark());
+                    let settings = self.session.settings().clone();
+                    self.session.code.level.has_handler = true;
+                    EnteredBlock::Subtransaction { mark, settings, cursor_mark: self.session.cursors.mark() }
+                }
+            };
+            self.session.code.level.may_commit = false;
+            self.blocks.push((outer, entered));
+            Ok(())
+        })
+    }
+
+    fn leave(&mut self, end: BlockEnd) -> SqlFuture<'_, ()> {
+        Box::pin(async move {
+            let Some((outer, entered)) = self.blocks.pop() else { return Ok(()) };
+            self.session.code.level = outer;
+            match entered {
+                EnteredBlock::Routine(former) => {
+                    let sent = if end == BlockEnd::Succeeded { self.session.end_run(false).await } else { Ok(()) };
+                    self.restore_settings(former);
+                    sent?;
+                }
+                EnteredBlock::Subtransaction { mark, settings, cursor_mark } if end == BlockEnd::Caught => {
+                    self.session.cursors.end_since(cursor_mark);
+                    if !self.session.is_reader() {
+                        self.session.go_back(*mark).await?;
+                    }
+                    self.session.settings().go_back_to(settings);
+                    self.session.code.cache.invalidate();
+                }
+                EnteredBlock::Subtransaction { .. } => {}
+            }
+            Ok(())
+        })
+    }
+
+    fn end_transaction(&mut self, commits: bool) -> SqlFuture<'_, ()> {
+        let session = &mut *self.session;
+        Box::pin(async move {
+            if !session.code.level.may_commit {
+                return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
+            }
+            let ended = session.end_implicit(commits).await;
+            session.gateway.locks.end(session.pid, true);
+            session.open(Extent::Message);
+            session.code.cache.invalidate();
+            ended
+        })
+    }
+}
+
+impl<'s> RoutineExecutor<'s> {
+    pub(crate) fn new(session: &'s mut Session) -> Self {
+        Self { session, blocks: Vec::new() }
+    }
+
+    pub(super) async fn run_nested(&mut self, nested: NestedStatement<'_>) -> Result<Outcome, SqlError> {
+        let NestedStatement { statement, text, variables } = nested;
+        let session = &mut *self.session;
+        debug!(depth = session.code.level.depth, "a routine runs a statement");
+        if matches!(statement, Statement::Role(_)) && mentions_password(text) {
+            session.gateway.activity.note(session.pid, Doing::hide_strings);
+        }
+        check_nested(statement, session.is_reader())?;
+        if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
+            session.code.cache.invalidate();
+        }
+        // A trigger's statements must see the rows that the firing statement has sent.
+        let without_run = session.transaction.as_mut().filter(|open| open.inserts().run.is_none());
+        if let Some(writes) = without_run.and_then(|open| open.writes_mut().as_mut()) {
+            writes.settle().await?;
+        }
+        let cancel = session.code.cancel();
+        let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };
+        let outer = self.enter_scope(variables);
+        let outcome = self.session.run_statement(statement, &variables.parameters, &cancel).await;
+        self.session.code.level.variables = outer;
+        self.session.audit(statement, Some(text), &outcome);
+        outcome
+    }
+
+    /// Shows variables to the binder, and returns those of the enclosing statement.
+    fn enter_scope(&mut self, variables: &VariableValues) -> Option<Arc<dyn Any + Send + Sync>> {
+        let scope = variables.scope.clone().map(|scope| Arc::new(scope) as Arc<dyn Any + Send + Sync>);
+        std::mem::replace(&mut self.session.code.level.variables, scope)
+    }
+
+    /// Refreshes a continuous aggregate in a transaction of its own. The refresh must see the caller's rows, and must
+    /// be durable before the caller drops their chunks.
+    async fn run_refresh(&mut self, call: NestedStatement<'_>) -> Result<Outcome, SqlError> {
+        if !self.session.code.level.may_commit {
+            let message = "refresh_continuous_aggregate() cannot run inside a transaction block";
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.end_transaction(true).await?;
+        let outcome = self.run_nested(call).await?;
+        self.end_transaction(true).await.map(|()| outcome)
+    }
+
+    fn enter_routine(&mut self, callee: &Callee) -> Result<EnteredBlock, SqlError> {
+        let mut former = Vec::new();
+        if callee.routine.is_definer {
+            let owner = role_name(&self.session.gateway.cluster.catalog.current(), callee.owner);
+            let owner =
+                owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the routine does not exist"))?;
+            former.push(("role".to_owned(), self.session.switch_role(owner)));
+        }
+        let changed = callee.routine.settings.iter().try_for_each(|(name, value)| {
+            let name = name.to_ascii_lowercase();
+            let mut settings = self.session.settings();
+            former.push((name.clone(), settings.text(&name).to_owned()));
+            settings.set(&name, value, true).map(drop)
+        });
+        if let Err(error) = changed {
+            self.restore_settings(former);
+            return Err(error);
+        }
+        self.session.code.level.scope = callee.oid;
+        self.session.code.level.is_in_definer |= callee.routine.is_definer;
+        Ok(EnteredBlock::Routine(former))
+    }
+
+    fn restore_settings(&self, former: Vec<(String, String)>) {
+        former.into_iter().rev().for_each(|(name, value)| self.session.settings().assign(&name, Some(value), true));
+    }
+}
+
+/// The query of a cursor has a token of its own, which canceling a FETCH does not reach.
+fn until_canceled(fetched: Outcome, cancel: CancellationToken) -> Outcome {
+    let Outcome::Rows { columns, schema, rows, tag } = fetched else { return fetched };
+    Outcome::Rows { columns, schema, rows: with_cancel(rows, cancel), tag }
+}
+
+fn check_nested(statement: &Statement, is_reader: bool) -> Result<(), SqlError> {
+    use Statement::{Begin, Commit, CopyFrom, CopyTo, Declare, DiscardAll, Release, Rollback, RollbackTo, Savepoint};
+    match statement {
+            Statement::Query(_) | Statement::Show { .. } | Statement::Refused(_) => Ok(()),
+            Begin { .. } | Commit { .. } | Rollback { .. } | Savepoint { .. } | RollbackTo { .. } | Release { .. } => {
+                Err(SqlError::unsupported("this transaction command is not supported in routines"))
+            }
+            CopyFrom(_) | CopyTo(_) | Declare(_) | DiscardAll => {
+                Err(SqlError::unsupported("COPY, DECLARE and DISCARD ALL are not supported in routines"))
+            }
+            _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
+                "A function that writes must be VOLATILE. It cannot write from a default, a constraint, RETURNING, ON CONFLICT or a cursor.",
+            )),
+            _ => Ok(()),
+        }
+}

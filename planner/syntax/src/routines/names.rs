@@ -1,0 +1,127 @@
+//! The spellings by which a statement may name a variable. Only the binder decides whether it does.
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
+use sqlparser::ast::{self, AccessExpr, Expr, SelectItem};
+use sqlparser::tokenizer::{Location, Token};
+
+use crate::name::identifier;
+use crate::output_names::HIDDEN;
+use crate::spellings::ALL_FIELDS;
+use crate::tokens::{Cursor, offset_of, tokenize};
+
+/// An expression such as `a`, `a.b`, `$1` or `(a).b`.
+pub struct WrittenName {
+    pub parts: Vec<String>,
+    pub place: Location,
+    /// Whether all parts but the last stand in parentheses.
+    pub is_enclosed: bool,
+}
+
+pub fn written_name(expr: &Expr) -> Option<WrittenName> {
+    let (parts, span) = match expr {
+        Expr::Identifier(name) => (vec![identifier(name)], name.span),
+        Expr::CompoundIdentifier(names) => (names.iter().map(identifier).collect(), names.first()?.span),
+        Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span }) => (vec![name.clone()], *span),
+        _ => {
+            let (mut record, field) = enclosed_name(expr).filter(|(_, field)| !is_star(field))?;
+            record.push(identifier(field));
+            return Some(WrittenName { parts: record, place: field.span.start, is_enclosed: true });
+        }
+    };
+    Some(WrittenName { parts, place: span.start, is_enclosed: false })
+}
+
+/// The name of the record in `a.*` or `(a).*`.
+pub fn starred_name(expr: &Expr) -> Option<Vec<String>> {
+    match expr {
+        Expr::QualifiedWildcard(name, _) => name.0.iter().map(|part| part.as_ident().map(identifier)).collect(),
+        _ => enclosed_name(expr).filter(|(_, field)| is_star(field)).map(|(record, _)| record),
+    }
+}
+
+/// Whether a field is the star of `(record).*`.
+pub fn is_star(field: &ast::Ident) -> bool {
+    field.value == ALL_FIELDS && field.quote_style.is_none()
+}
+
+fn enclosed_name(expr: &Expr) -> Option<(Vec<String>, &ast::Ident)> {
+    let Expr::CompoundFieldAccess { root, access_chain } = expr else { return None };
+    let (Expr::Nested(record), [AccessExpr::Dot(Expr::Identifier(field))]) = (&**root, access_chain.as_slice()) else {
+        return None;
+    };
+    if matches!(**record, Expr::CompoundFieldAccess { .. }) {
+        return None;
+    }
+    Some((written_name(record)?.parts, field))
+}
+
+/// The name by which a cell of VALUES refers to the parameter of a variable. No client can write it.
+pub fn parameter_name(index: usize) -> String {
+    format!("{HIDDEN}{index}")
+}
+
+/// The distinct dotted names of a text. `(a).b` and `$1.b` also count as the name of their record.
+pub(super) fn names_in(text: &str) -> Result<Vec<Vec<String>>, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut cursor = Cursor::new(text, &tokens);
+    let mut names = Vec::new();
+    while let Some(token) = cursor.peek() {
+        let mut parts = match token {
+            Token::Word(_) => vec![cursor.identifier()?],
+            other => {
+                cursor.skip(1);
+                let Token::Placeholder(name) = other else { continue };
+                names.push(vec![name.clone()]);
+                vec![name.clone()]
+            }
+        };
+        parts.extend(std::iter::from_fn(|| next_field(&mut cursor)));
+        if let Some(field) = cursor.eat(&Token::RParen).then(|| next_field(&mut cursor)).flatten() {
+            names.push([parts.as_slice(), &[field]].concat());
+        }
+        names.push(parts);
+    }
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+fn next_field(cursor: &mut Cursor) -> Option<String> {
+    cursor.eat(&Token::Period).then(|| cursor.identifier().ok())?
+}
+
+/// The expression of a SELECT that has one column and no further clause.
+pub fn lone_expression(query: &ast::Query) -> Option<&Expr> {
+    let select = query.body.as_select()?;
+    let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] = select.projection.as_slice() else {
+        return None;
+    };
+    let has_clause = query.with.is_some()
+        || query.order_by.is_some()
+        || query.limit_clause.is_some()
+        || query.fetch.is_some()
+        || select.distinct.is_some()
+        || !select.from.is_empty()
+        || !select.named_window.is_empty()
+        || [&select.selection, &select.having, &select.qualify].iter().any(|condition| condition.is_some())
+        || !matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if keys.is_empty());
+    (!has_clause).then_some(expr)
+}
+
+/// The WHEN condition of a trigger, with another name for a field of OLD and NEW.
+pub fn with_field_renamed(condition: &str, from: &str, to: &str) -> Result<String, SqlError> {
+    let tokens = tokenize(condition)?;
+    let mut renamed = condition.to_owned();
+    for start in (0..tokens.len()).rev().filter(|at| *at == 0 || tokens[at - 1].token != Token::Period) {
+        let mut cursor = Cursor::new(condition, &tokens[start..]);
+        let is_row = cursor.identifier().is_ok_and(|name| name == "old" || name == "new");
+        let _ = cursor.eat(&Token::RParen);
+        if is_row && next_field(&mut cursor).as_deref() == Some(from) {
+            let span = tokens[tokens.len() - cursor.rest().len() - 1].span;
+            let range = offset_of(condition, span.start)..offset_of(condition, span.end);
+            renamed.replace_range(range, &quote_identifier(to));
+        }
+    }
+    Ok(renamed)
+}

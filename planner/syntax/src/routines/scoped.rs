@@ -1,0 +1,44 @@
+//! The statements that can use variables. One text means other things in other scopes, so each has its own plans.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+
+use super::statement::CodeStatement;
+use crate::statement::Statement;
+use crate::statements::insert::{Insert, InsertSource};
+use crate::statements::insert_values::Values;
+use crate::statements::writes::WriteStatement;
+
+impl Statement {
+    pub fn takes_variables(&self) -> bool {
+        match self {
+            Self::Explain { statement, .. } => statement.takes_variables(),
+            Self::Code(code) => matches!(**code, CodeStatement::Call(_) | CodeStatement::RunJob(_)),
+            Self::Query(_) | Self::Call(_) | Self::CreateTableAs(_) | Self::ComputedCall(_) => true,
+            other => other.as_write().is_some(),
+        }
+    }
+
+    /// The statement for the scope that `key` identifies in the plan cache. `cells` finds the variables in VALUES.
+    pub fn in_scope(&self, key: &str, cells: &dyn Fn(&Values) -> Result<Values, SqlError>) -> Result<Self, SqlError> {
+        let mut scoped = self.clone();
+        match &mut scoped {
+            Self::Explain { statement, .. } => **statement = statement.in_scope(key, cells)?,
+            Self::Query(query) => *query = query.in_scope(key),
+            Self::Insert(insert) => {
+                let Insert { fingerprint, source, .. } = Arc::make_mut(insert);
+                *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
+                if let InsertSource::Values(values, _) = source {
+                    *values = cells(values)?.into();
+                }
+            }
+            Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
+                let WriteStatement { fingerprint, .. } = Arc::make_mut(write);
+                *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
+            }
+            _ => {}
+        }
+        Ok(scoped)
+    }
+}
