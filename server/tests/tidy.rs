@@ -178,7 +178,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
-    ("planner/syntax/src/statements", &["alter_table", "columns"]),
     ("proto/src", &["catalog", "command", "job", "workspace"]),
     ("server/src", &["cli", "demo", "import"]),
 ];

@@ -114,7 +114,8 @@ impl CatalogType {
     pub fn of_cast(data_type: &ast::DataType) -> Option<Self> {
         let folded = |name: &ast::ObjectName| {
             let part = |part: &ast::ObjectNamePart| match part.as_ident() {
-                // Only its quotes tell `"char"` from `char`.
+                // Only its quotes or its schema tell `"char"` from `char`.
+                Some(word) if word.value == "char" && name.0.len() > 1 => "\"char\"".to_owned(),
                 Some(word) if word.quote_style.is_some() && word.value != "char" => word.value.clone(),
                 _ => part.to_string().to_ascii_lowercase(),
             };
@@ -124,12 +125,12 @@ impl CatalogType {
         match data_type {
             ast::DataType::Regclass => Some(Regclass),
             ast::DataType::Custom(name, arguments) if arguments.is_empty() => match folded(name).as_str() {
-                "_oid" => Some(OidArray),
+                name if let Some(element) = name.strip_prefix('_') => Self::parse(&format!("{element}[]")),
                 name => Self::parse(name),
             },
-            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                Self::parse(&format!("{}[]", Self::of_cast(element)?.name()))
-            }
+            ast::DataType::Array(
+                ast::ArrayElemTypeDef::SquareBracket(element, _) | ast::ArrayElemTypeDef::Qualified(element, _),
+            ) => Self::parse(&format!("{}[]", Self::of_cast(element)?.name())),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use crate::Result;
 use crate::registry::{Function, Handle, Kind};
@@ -29,6 +30,11 @@ pub trait Catalog {
 
     /// The type that a kernel returns for these arguments; `None` if it refuses them.
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type>;
+
+    /// Whether the query that is bound is the stored one of a view.
+    fn is_in_view(&self) -> bool {
+        false
+    }
 }
 
 /// The further questions of a statement that writes or locks rows.
@@ -50,7 +56,7 @@ pub enum Found<'a> {
 pub struct View<'a> {
     /// The name with its schema.
     pub name: Name,
-    pub query: String,
+    pub query: Arc<ast::Query>,
     /// The columns as they were at CREATE. One of type `unknown` has the type that the query gives it.
     pub columns: Vec<Field>,
     /// Whether the view has `security_barrier`.

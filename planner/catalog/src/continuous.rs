@@ -8,8 +8,7 @@ use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::printing::sql_text;
-use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::relation_names::{relations_in, replace_relations};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Continuous, Progress, TimeSet};
@@ -18,6 +17,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
+use sqlparser::ast;
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -103,11 +103,19 @@ impl Aggregate {
     }
 
     /// The query that reads the view.
-    pub(crate) fn shown_rows(&self, catalog: &StatementCatalog) -> Result<String, SqlError> {
-        let order = parse_query_text(&self.query)?.order_by.as_ref().map(ToString::to_string).unwrap_or_default();
-        let Some(live) = self.live_range() else { return Ok(format!("{} {order}", self.stored_rows(TimeRange::ALL)?)) };
-        let stored = self.stored_rows(TimeRange { end: live.start, ..TimeRange::ALL })?;
-        Ok(format!("{stored} UNION ALL {} {order}", self.computed_rows(live, &self.owners_catalog(catalog))?))
+    pub(crate) fn shown_rows(&self, catalog: &StatementCatalog) -> Result<ast::Query, SqlError> {
+        let stored = self.live_range().map_or(TimeRange::ALL, |live| TimeRange { end: live.start, ..TimeRange::ALL });
+        let mut query = Arc::unwrap_or_clone(parse_query_text(&self.stored_rows(stored)?)?);
+        if let Some(live) = self.live_range() {
+            query.body = Box::new(ast::SetExpr::SetOperation {
+                left: query.body,
+                op: ast::SetOperator::Union,
+                set_quantifier: ast::SetQuantifier::All,
+                right: self.computed_rows(live, &self.owners_catalog(catalog))?.body,
+            });
+        }
+        query.order_by.clone_from(&parse_query_text(&self.query)?.order_by);
+        Ok(query)
     }
 
     pub fn stored_rows(&self, range: TimeRange) -> Result<String, SqlError> {
@@ -122,7 +130,7 @@ impl Aggregate {
     }
 
     /// The defining query over a range of whole buckets.
-    pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<String, SqlError> {
+    pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<ast::Query, SqlError> {
         let mut query = Arc::unwrap_or_clone(parse_query_text(&self.query)?);
         query.order_by = None;
         let is_source = |name: &Name| owners.storage(name).is_some_and(|table| table.id == self.source.id);
@@ -131,17 +139,13 @@ impl Aggregate {
             .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
         let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
         let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
-        map_relations(&sql_text(&query), &mut |name| (*name == source).then(|| format!("({rows})")))
+        replace_relations(&mut query, &mut |name| (*name == source).then(|| format!("({rows})")))?;
+        Ok(query)
     }
 
     /// The source and the plain tables that are joined with it.
     pub fn relations(&self) -> Result<Vec<Name>, SqlError> {
-        let mut names = Vec::new();
-        map_relations(&self.query, &mut |name| {
-            names.push(name.clone());
-            None
-        })?;
-        Ok(names)
+        relations_in(&self.query)
     }
 }
 

@@ -24,3 +24,4 @@ pub mod timescale;
 mod sequence_functions;
 pub mod system;
 mod providers;
+pub mod definition_printer;

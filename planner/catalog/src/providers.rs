@@ -13,10 +13,12 @@ use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_logical::relations::{Facts, Relations};
 use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+use sqlparser::ast;
 
 use crate::relation::Relation;
 use crate::routines::function::{described, kernel_of};
@@ -94,12 +96,19 @@ impl Relations for StatementCatalog {
         }
     }
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError> {
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Some(object) = self.object(&name) else { return Ok(None) };
         let ObjectKind::View(view) = &object.kind else { return Ok(None) };
-        let Some(aggregate) = self.aggregate_of(&object) else { return Ok(Some(view.clone())) };
-        Ok(Some(View { query: aggregate.shown_rows(self)?, ..view.clone() }))
+        let query = match self.aggregate_of(&object) {
+            Some(aggregate) => Arc::new(aggregate.shown_rows(self)?),
+            None => parse_query_text(&view.query)?,
+        };
+        Ok(Some((view.clone(), query)))
+    }
+
+    fn is_in_view(&self) -> bool {
+        self.is_in_view
     }
 
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {

@@ -30,6 +30,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use sqlparser::ast;
 
 use crate::bound_expressions::bound;
 
@@ -97,7 +98,7 @@ impl Relations for GenericCatalog<'_> {
         self.catalog.facts(name)
     }
 
-    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
         Ok(None)
     }
 

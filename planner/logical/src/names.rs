@@ -49,13 +49,13 @@ impl<'a> Names<'a> {
     fn find(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         let (relations, schema) = (self.relations(), name.schema.as_deref());
         let qualified = |facts: &Facts| Name { schema: facts.schema.clone(), name: name.name.clone() };
-        if let Some(view) = relations.view(schema, &name.name)? {
+        if let Some((view, query)) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
             let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
             let catalog = Box::new(Self { owner: relations.of_view(schema, &name.name), ..Self::new(self.statement) });
             let name = qualified(&relations.facts(name));
             let is_barrier = view.options.is_barrier;
-            return Ok(Found::View(View { name, query: view.query, columns: columns.collect(), is_barrier, catalog }));
+            return Ok(Found::View(View { name, query, columns: columns.collect(), is_barrier, catalog }));
         }
         let provider: Arc<dyn TableProvider> = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
         let columns = provider.schema().fields().iter().map(|field| self.field(field)).collect();
@@ -71,6 +71,10 @@ impl Catalog for Names<'_> {
     fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         self.relations().may_read(name.schema.as_deref(), &name.name)?;
         self.find(name)
+    }
+
+    fn is_in_view(&self) -> bool {
+        self.relations().is_in_view()
     }
 
     fn user_type(&self, name: &Name) -> Option<Type> {

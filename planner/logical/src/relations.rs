@@ -11,6 +11,7 @@ use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::View;
+use sqlparser::ast;
 
 use crate::functions::identifiers::Objects;
 
@@ -33,7 +34,12 @@ pub trait Relations: Send + Sync {
     /// The facts about a table or a view that exists.
     fn facts(&self, name: &Name) -> Facts;
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError>;
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError>;
+
+    /// Whether these are the relations of a stored view's query.
+    fn is_in_view(&self) -> bool {
+        false
+    }
 
     /// A kernel that reads or changes the catalog.
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;

@@ -5,12 +5,10 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::binder::{Given, Purpose};
 use meridian_planner_binder::print::{Naming, Style, column_types, print, time_constants};
-use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::Query;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
 use meridian_proto::catalog::Table;
-use meridian_proto::sqlstate::INVALID_OBJECT_DEFINITION;
 use sqlparser::ast;
 
 use crate::plan::{Assignment, Planning};
@@ -35,23 +33,6 @@ impl Planning<'_> {
         replace_literals(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
     }
 
-    /// Like [`Self::query_with_fixed_times`], for an expression over the rows of a table. That of a key or a
-    /// generated column must not depend on the session.
-    pub fn value_with_fixed_times(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
-        let query = self.bind_value(text, table, to)?;
-        let refusal = match to.clause {
-            Clause::Generation => Some("generation expression is not immutable"),
-            Clause::IndexExpression => Some("functions in index expression must be marked IMMUTABLE"),
-            _ => None,
-        };
-        if let Some(message) =
-            refusal.filter(|_| query.targets.iter().any(|value| value.volatility() != Volatility::Immutable))
-        {
-            return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
-        }
-        replace_literals(text, &time_constants(&query))
-    }
-
     /// Like [`Self::query_with_fixed_times`], for the condition of a trigger, which names the rows OLD and NEW.
     pub fn condition_with_fixed_times(&self, text: &str, table: &Table) -> Result<String, SqlError> {
         let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
@@ -63,12 +44,12 @@ impl Planning<'_> {
     }
 
     /// An expression over the rows of a table, as the one target of a query.
-    pub fn bind_value(&self, text: &str, table: &Table, to: Assignment<'_>) -> Result<Query, SqlError> {
-        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
+    pub fn bind_value(&self, value: &ast::Expr, table: &Table, to: Assignment<'_>) -> Result<Query, SqlError> {
+        let all: Vec<_> = table.schema.columns.iter().collect();
         let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
         let columns = self.fields_of(to);
         let purpose = Purpose { clause: to.clause, columns: &columns };
-        interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))
+        interruptible(|| self.bound(|binder| binder.bind_values(&[value], &rows, purpose)))
     }
 
     /// Like [`Self::query_with_fixed_times`], for the default of a parameter.

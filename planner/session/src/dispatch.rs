@@ -1,5 +1,7 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
+use std::sync::Arc;
+
 use crate::stream::cancellable;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
@@ -12,6 +14,7 @@ use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::query::columns::{call_columns, computed_columns};
@@ -149,14 +152,14 @@ impl Session {
     async fn vacuum(
         &mut self,
         tag: &str,
-        queries: &[(Name, String)],
+        queries: &[(Name, Arc<ast::Query>)],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         if tag == "VACUUM" && self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
         }
         for (_, query) in queries {
-            self.describe_query(&*parse_query_text(query)?, &[]).await?;
+            self.describe_query(query, &[]).await?;
         }
         if matches!(tag, "VACUUM" | "ANALYZE") {
             let catalog = self.catalog_now(cancel).await?;

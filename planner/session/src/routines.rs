@@ -19,6 +19,5 @@ mod dependents;
 mod define;
 mod define_trigger;
 
-pub(crate) use self::dependents::qualify_calls;
 pub(crate) use self::state::Code;
 pub(crate) use self::triggers::{CheckerCode, Write};

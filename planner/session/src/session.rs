@@ -24,10 +24,13 @@ use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::current_database::within_database;
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::ignored_clauses::with_ignored_clauses;
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_proto::database::Database;
-use meridian_proto::sqlstate::{DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION};
+use meridian_proto::sqlstate::{
+    DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION, SUCCESSFUL_COMPLETION,
+};
 use meridian_proto::{CatalogVersion, DatabaseId, SqlType};
 use tokio_util::sync::CancellationToken;
 
@@ -231,7 +234,11 @@ impl Session {
         {
             return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
         }
-        within_database(&self.database, || parse(sql))
+        let (statements, ignored) = with_ignored_clauses(|| within_database(&self.database, || parse(sql)));
+        for clause in ignored.iter().filter(|_| statements.is_ok()) {
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{clause} has no effect"));
+        }
+        statements
     }
 
     /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
@@ -362,7 +369,7 @@ impl Session {
         self.settings().number(name)
     }
 
-    pub(crate) fn notice(&mut self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
+    pub(crate) fn notice(&self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
         let sqlstate = sqlstate.to_owned();
         let notice = Notice { severity, sqlstate, message: message.into(), hint: None };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);

@@ -94,7 +94,11 @@ pub(crate) fn is_bare_label(parser: &Parser, at: usize) -> bool {
         || matches!(word, K::VIEW | K::EXCLUDE | K::MINUS | K::VALUES | K::END);
     let is_operator = matches!(word, K::XOR | K::DIV | K::RLIKE | K::REGEXP | K::GLOB | K::MATCH | K::MEMBER)
         || matches!(word, K::OPERATOR | K::BETWEEN);
-    (is_clause || is_operator) && ends_item(parser, at + 1)
+    // Outside of a select list these lack an operand, and the error points at the token after them.
+    let is_reserved = matches!(word, K::AND | K::OR | K::IN | K::IS | K::LIKE | K::ILIKE | K::SIMILAR | K::SELECT);
+    (is_clause || is_operator || is_reserved)
+        && ends_item(parser, at + 1)
+        && (!is_reserved || is_in_select_list(parser, at))
 }
 
 /// Whether the word in `t ANTI JOIN` belongs to the join. An alias would hide the name `t`, so PostgreSQL rejects a

@@ -6,13 +6,14 @@ use std::any::TypeId;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_planner_base::supervision::checkpoint;
-use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TimezoneInfo, UnaryOperator, Value};
+use sqlparser::ast::{BinaryOperator, CastKind, ColumnOption, DataType, Expr, TimezoneInfo, UnaryOperator, Value};
 use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::ambiguous_words::{TextOrigin, begins_expression, column_named_as_type, is_bare_label, is_table_alias};
+use crate::column_options::column_option;
 use crate::keywords::keyword;
 
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
@@ -238,6 +239,13 @@ impl Dialect for Postgres {
         Some(parser.parse_subexpr(self.prec_value(Precedence::Is)).map(compared))
     }
 
+    fn parse_column_option(
+        &self,
+        parser: &mut Parser,
+    ) -> Result<Option<Result<Option<ColumnOption>, ParserError>>, ParserError> {
+        Ok(column_option(parser)?.map(|option| Ok(Some(option))))
+    }
+
     /// ON is reserved: it begins the ON CONFLICT of an INSERT whose SELECT has no FROM.
     fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
         *keyword != Keyword::ON
@@ -403,7 +411,7 @@ fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
     (0..5).for_each(|_| parser.advance_token());
     Some(Expr::Cast {
         kind: CastKind::Cast,
-        expr: Box::new(Expr::value(Value::SingleQuotedString(text))),
+        expr: Box::new(Expr::Value(Value::SingleQuotedString(text).with_span(parser.get_current_token().span))),
         data_type: DataType::Interval { fields: None, precision: Some(digits) },
         format: None,
     })

@@ -1,8 +1,9 @@
 //! Rejects the clauses that sqlparser accepts and no later step reads: without its clause, a statement may change
 //! other rows. Nodes are destructured without `..`, so a new field of sqlparser does not compile until it is decided.
-//! A field bound to `_` is read by a later step or is mere spelling, unless a comment says why it is harmless.
+//! A field bound to `_` is read by a later step or is mere spelling. A harmless clause is ignored with a notice.
 
 mod rejection;
+mod expressions;
 mod queries;
 mod dml;
 mod ddl;
@@ -13,12 +14,28 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::ast;
 use sqlparser::tokenizer::TokenWithSpan;
 
+pub use self::expressions::has_aggregate_clause;
 use self::rejection::{ClauseCheck, reject};
+use crate::ignored_clauses::ignore;
 use crate::walk::Walk;
 
 /// Fails with 42601 if any part of a statement has such a clause.
-pub(crate) fn check_clauses(statement: &ast::Statement, tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
+pub(crate) fn check_clauses(statement: &impl ast::Visit, tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     statement.walk(&mut ClauseChecker { tokens }).break_value().map_or(Ok(()), Err)
+}
+
+/// Notes FOR UPDATE and FOR SHARE in a query that is run without row locks.
+pub(crate) fn ignore_row_locks(query: &ast::Query) {
+    struct LockSearch;
+
+    impl ast::Visitor for LockSearch {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+            if query.locks.is_empty() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        }
+    }
+    ignore(&[(query.walk(&mut LockSearch).is_break(), "a row lock in this statement")]);
 }
 
 struct ClauseChecker<'a> {
@@ -62,6 +79,6 @@ impl ast::Visitor for ClauseChecker<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ClauseCheck {
-        if let ast::Expr::Function(call) = expr { queries::call(call) } else { ControlFlow::Continue(()) }
+        expressions::expression(expr)
     }
 }

@@ -4,15 +4,17 @@
 //! Modules in order; each uses only those above it.
 
 pub mod walk;
-pub mod printing;
+pub mod ignored_clauses;
 pub mod current_database;
 mod keywords;
 pub mod tokens;
 mod ambiguous_words;
+mod column_options;
 mod dialect;
 pub mod spellings;
 pub mod query_spellings;
 mod write_spellings;
+pub mod printing;
 mod unbuilt;
 pub mod fingerprint;
 pub mod name;
@@ -26,6 +28,7 @@ pub mod statements;
 pub mod literals;
 pub mod own_columns;
 pub mod relation_names;
+pub mod qualifying;
 pub mod calls;
 pub mod routines;
 pub mod parse;

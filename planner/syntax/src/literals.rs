@@ -5,11 +5,10 @@ use std::ops::ControlFlow;
 
 use meridian_planner_base::error::{Place, SqlError};
 use sqlparser::ast;
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use crate::name::Name;
 use crate::tokens::tokenize;
-use crate::trees::parse_expression;
 use crate::walk::visit_expressions;
 
 /// The text with other contents in the quoted literals at these places.
@@ -17,12 +16,12 @@ pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<Stri
     let mut fixed = text.to_owned();
     for token in tokenize(text)?.iter().rev() {
         let (start, end) = (token.span.start, token.span.end);
-        let is_here = |place: &Place| (u64::from(place.line), u64::from(place.column)) == (start.line, start.column);
+
         let is_literal = matches!(
             token.token,
             Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_) | Token::DollarQuotedString(_)
         );
-        if let Some((_, content)) = contents.iter().find(|(place, _)| is_literal && is_here(place)) {
+        if let Some((_, content)) = contents.iter().find(|(place, _)| is_literal && starts_at(token.span, *place)) {
             fixed.replace_range(
                 offset_of(text, start)..offset_of(text, end),
                 &format!("'{}'", content.replace('\'', "''")),
@@ -32,16 +31,19 @@ pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<Stri
     Ok(fixed)
 }
 
+pub fn starts_at(span: Span, place: Place) -> bool {
+    span.start == Location { line: place.line.into(), column: place.column.into() }
+}
+
 /// Whether the literal at a place of an expression is cast to `text`. `nextval('s'::text)` finds `s` anew at each call.
-pub fn is_cast_to_text(text: &str, place: Place) -> bool {
-    let start = Location { line: place.line.into(), column: place.column.into() };
+pub fn is_cast_to_text(tree: &impl ast::Visit, place: Place) -> bool {
     let find = |part: &ast::Expr| match part {
-        ast::Expr::Cast { expr, data_type: ast::DataType::Text, .. } if matches!(expr.as_ref(), ast::Expr::Value(literal) if literal.span.start == start) => {
+        ast::Expr::Cast { expr, data_type: ast::DataType::Text, kind: _, format: _ } if matches!(expr.as_ref(), ast::Expr::Value(literal) if starts_at(literal.span, place)) => {
             ControlFlow::Break(())
         }
         _ => ControlFlow::Continue(()),
     };
-    parse_expression(text).is_ok_and(|expr| visit_expressions(&expr, find).is_break())
+    visit_expressions(tree, find).is_break()
 }
 
 /// The text of an expression after `replace` has seen each literal that names a relation. No catalog is asked, since

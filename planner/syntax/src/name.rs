@@ -1,5 +1,6 @@
 //! Names of tables and other objects, as statements write them.
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
 use sqlparser::ast;
@@ -34,6 +35,10 @@ impl Name {
         within_database(database, || Self::parse(text))
     }
 
+    pub(crate) fn to_tree(&self) -> ast::ObjectName {
+        self.schema.iter().chain([&self.name]).map(|part| ident(part)).collect::<Vec<_>>().into()
+    }
+
     pub fn not_found(&self) -> SqlError {
         no_such_table(self.schema.as_deref(), &self.name)
     }
@@ -42,6 +47,11 @@ impl Name {
 /// The name of an identifier, in lower case unless quoted.
 pub fn identifier(name: &ast::Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
+}
+
+/// The reverse of [`identifier`], with quotes only where PostgreSQL needs them.
+pub fn ident(name: &str) -> ast::Ident {
+    if quote_identifier(name) == name { ast::Ident::new(name) } else { ast::Ident::with_quote('"', name) }
 }
 
 /// `name`, `schema.name` or `database.schema.name`.

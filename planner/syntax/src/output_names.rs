@@ -4,6 +4,7 @@
 use sqlparser::ast::{self, AccessExpr, CastKind, DataType, Expr, Query, SelectItem, SetExpr, TimezoneInfo, Value};
 
 use crate::name::identifier;
+use crate::types::element_type;
 
 /// First character of the hidden part of a name. No client can write it.
 pub const HIDDEN: char = '\u{1}';
@@ -33,33 +34,34 @@ fn figure(expr: &Expr) -> Option<(String, u8)> {
             field.map_or_else(|| figure(root), |name| strong(&name))
         }
         Expr::QualifiedWildcard(name, _) => strong(&identifier(name.0.last()?.as_ident()?)),
-        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => figure(inner),
+        Expr::Nested(inner) | Expr::Collate { expr: inner, collation: _ } => figure(inner),
         Expr::Function(function) => {
             let name = function.name.0.last().and_then(|part| part.as_ident()).map(identifier)?;
             strong(&name)
         }
-        Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, .. } => {
+        Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: _ } => {
             figure(expr).filter(|(_, strength)| *strength > 1).or_else(|| Some((type_name(data_type), 1)))
         }
         Expr::TypedString(typed) => Some((type_name(&typed.data_type), 1)),
         Expr::Interval(_) => Some(("interval".to_owned(), 1)),
         Expr::Value(value) => matches!(value.value, Value::Boolean(_)).then(|| ("bool".to_owned(), 1)),
-        Expr::Case { else_result, .. } => {
+        Expr::Case { else_result, case_token: _, end_token: _, operand: _, conditions: _ } => {
             let inner = else_result.as_deref().and_then(figure).filter(|(_, strength)| *strength > 1);
             inner.or_else(|| Some(("case".to_owned(), 1)))
         }
-        Expr::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => strong("overlaps"),
+        Expr::BinaryOp { op: ast::BinaryOperator::Overlaps, left: _, right: _ } => strong("overlaps"),
         Expr::Array(_) => strong("array"),
         Expr::Tuple(_) | Expr::Struct { .. } => strong("row"),
         Expr::Exists { .. } => strong("exists"),
         Expr::Subquery(query) => subquery_name(query),
         Expr::Extract { .. } => strong("extract"),
-        Expr::Substring { shorthand, .. } => strong(if *shorthand { "substr" } else { "substring" }),
+        Expr::Substring { shorthand, expr: _, substring_from: _, substring_for: _, special: _ } => {
+            strong(if *shorthand { "substr" } else { "substring" })
+        }
         Expr::Position { .. } => strong("position"),
         Expr::Overlay { .. } => strong("overlay"),
-        Expr::Ceil { .. } => strong("ceil"),
-        Expr::Floor { .. } => strong("floor"),
-        Expr::Trim { trim_where, .. } => strong(match trim_where {
+
+        Expr::Trim { trim_where, trim_what: _, expr: _, trim_characters: _ } => strong(match trim_where {
             Some(ast::TrimWhereField::Leading) => "ltrim",
             Some(ast::TrimWhereField::Trailing) => "rtrim",
             _ => "btrim",
@@ -74,7 +76,7 @@ fn subquery_name(query: &Query) -> Option<(String, u8)> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     match select.projection.first()? {
         SelectItem::UnnamedExpr(expr) => figure(expr),
-        SelectItem::ExprWithAlias { alias, .. } => Some((identifier(alias), 2)),
+        SelectItem::ExprWithAlias { alias, expr: _ } => Some((identifier(alias), 2)),
         _ => None,
     }
 }
@@ -96,7 +98,7 @@ fn type_name(data_type: &DataType) -> String {
         DataType::Time(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => "timetz",
         DataType::Time(..) => "time",
         DataType::Interval { .. } => "interval",
-        DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => return type_name(element),
+        _ if let Some(element) = element_type(data_type) => return type_name(element),
         DataType::Custom(name, _)
             if let [.., last] = &name.0[..]
                 && let Some(last) = last.as_ident() =>

@@ -44,10 +44,15 @@ pub fn unqualify_columns(table: &mut Table) {
 
 /// `None` if the expression has no qualified column.
 fn unqualified(text: &str, table: &str, schema: &TableSchema) -> Option<String> {
-    let is_table = |name: &Ident| identifier(name) == table || schema.position(&identifier(name)).is_none();
     let written = parse_expression(text).ok()?;
     let mut bare = written.clone();
-    let _: ControlFlow<()> = visit_expressions_mut(&mut bare, |part| {
+    unqualify_expression(&mut bare, table, schema);
+    (bare != written).then(|| sql_text(&bare))
+}
+
+pub fn unqualify_expression(expr: &mut Expr, table: &str, schema: &TableSchema) {
+    let is_table = |name: &Ident| identifier(name) == table || schema.position(&identifier(name)).is_none();
+    let _: ControlFlow<()> = visit_expressions_mut(expr, |part| {
         match part {
             Expr::CompoundIdentifier(names) if names.len() == 2 && is_table(&names[0]) => {
                 *part = Expr::Identifier(names.remove(1));
@@ -64,5 +69,4 @@ fn unqualified(text: &str, table: &str, schema: &TableSchema) -> Option<String> 
         }
         ControlFlow::Continue(())
     });
-    (bare != written).then(|| sql_text(&bare))
 }

@@ -15,7 +15,10 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::calls::procedure_call;
 use crate::current_database::written_databases;
 use crate::dialect::Postgres;
+use crate::foreign_clauses::{check_clauses, ignore_row_locks};
+use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
 use crate::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, Isolation, NewObject, OnCommit, Query, SetValue, Statement,
@@ -44,6 +47,7 @@ use crate::types::sql_type;
 
 /// Parses a text with any number of statements.
 pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
+    clear_ignored();
     interruptible(|| {
         if let Some(insert) = writes::plain_insert(text) {
             return Ok(vec![insert]);
@@ -116,11 +120,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         "create" | "alter" | "drop" | "refresh" if is_about_aggregate(cursor) => materialized_view(cursor, &word),
         // Data nodes place their files themselves.
-        "create" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "CREATE TABLESPACE" }),
-        "drop" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "DROP TABLESPACE" }),
-        "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => {
-            Ok(Statement::Nothing { tag: "ALTER EXTENSION" })
-        }
+        "create" if cursor.is_word_at(1, "tablespace") => Ok(ignored("CREATE TABLESPACE")),
+        "drop" if cursor.is_word_at(1, "tablespace") => Ok(ignored("DROP TABLESPACE")),
+        "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => Ok(ignored("ALTER EXTENSION")),
         "alter" if cursor.eat_words(&["alter", "foreign", "data", "wrapper", "timescaledb_fdw", "options"]) => {
             cursor.expect(&Token::LParen)?;
             cursor.up_to_close()?;
@@ -166,6 +168,11 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "reindex" => reindex(cursor),
         _ => Err(refuse(cursor, &word)),
     }
+}
+
+fn ignored(tag: &'static str) -> Statement {
+    note_ignored(tag);
+    Statement::Nothing { tag }
 }
 
 fn is_role_at(cursor: &Cursor, place: usize) -> bool {
@@ -218,11 +225,16 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return call;
     }
     if let ast::SetExpr::Select(select) = query.body.as_ref()
-        && let Some(into) = &select.into
+        && let Some(ast::SelectInto { temporary, unlogged, table: _, targets }) = &select.into
     {
-        let [target] = into.targets.as_slice() else { return Err(cursor.error()) };
-
-        let table = create_table::placed(Name::parse(&target.to_string())?, into.temporary)?;
+        let parts = match targets.as_slice() {
+            [ast::Expr::Identifier(name)] => vec![name.clone()],
+            [ast::Expr::CompoundIdentifier(parts)] => parts.clone(),
+            _ => return Err(cursor.error()),
+        };
+        ignore(&[(*unlogged, "UNLOGGED")]);
+        ignore_row_locks(&query);
+        let table = create_table::placed(object_name(&parts.into())?, *temporary)?;
         let mut query = *query;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             select.into = None;
@@ -235,8 +247,8 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if writes::writes_or_locks(&query) {
         return writes::classify(ast::Statement::Query(query), cursor);
     }
-    // A query with a cached plan is not parsed, so nothing would refuse this one in another database.
-    if !written_databases(&*query, cursor.rest()).is_empty() {
+    // A query with a cached plan is not parsed, so it would get no notice, and no error in another database.
+    if has_ignored() || !written_databases(&*query, cursor.rest()).is_empty() {
         return Ok(Statement::Query(Query::of_tree(query.into())));
     }
     Ok(Statement::Query(Query::read(cursor.rest_text(), query.into())))
@@ -266,11 +278,7 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let is_table = cursor
-        .rest()
-        .iter()
-        .take(4)
-        .any(|token| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("table")));
+    let is_table = (1..4).any(|at| cursor.is_word_at(at, "table"));
     if cursor.is_word_at(1, "extension") {
         return create_extension(cursor);
     }
@@ -302,7 +310,15 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
         // The forms of other dialects; `create_view` has taken PostgreSQL's.
         ast::Statement::CreateView(_) => Err(syntax_error(text, cursor.rest().get(1))),
-        ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
+        ast::Statement::CreateSchema {
+            schema_name,
+            if_not_exists,
+            or_replace: _,
+            with: _,
+            options: _,
+            default_collate_spec: _,
+            clone: _,
+        } => {
             let (name, owner) = match schema_name {
                 ast::SchemaName::Simple(name) => (name, None),
                 ast::SchemaName::NamedAuthorization(name, role) => (name, Some(role)),
@@ -313,6 +329,9 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
                 "session_user" => roles::RoleSpec::Session,
                 name => roles::RoleSpec::Name(name.to_owned()),
             });
+            if name.0.len() > 1 {
+                return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
+            }
             new(object_name(&name)?, NewObject::Schema { owner }, false, if_not_exists)
         }
         _ => {
@@ -329,7 +348,7 @@ fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlErro
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
-    let _ = cursor.eat_word("restrict");
+    let _ = cascade || cursor.eat_word("restrict");
     cursor.expect_end()?;
     Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
 }
@@ -350,7 +369,7 @@ fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
-    let _ = cursor.eat_word("restrict");
+    let _ = cascade || cursor.eat_word("restrict");
     cursor.expect_end()?;
     Ok(Statement::DropTable { names, if_exists, cascade })
 }
@@ -529,8 +548,7 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         SetValue::Default
     } else if cursor.eat_word("interval") {
         let text = cursor.string().ok_or_else(|| cursor.error())?;
-        // `SET TIME ZONE INTERVAL '-08:00' HOUR TO MINUTE`: the words after the text are ignored.
-        cursor.skip(cursor.rest().len());
+        let _ = cursor.eat_words(&["hour", "to", "minute"]) || cursor.eat_word("hour");
         SetValue::Value(hours_east(&text).map_or(text, |hours| hours.to_string()))
     } else {
         set_value(cursor)?
@@ -585,7 +603,7 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     match word {
         "prepare" => {
-            if cursor.is_word("transaction") {
+            if cursor.is_word("transaction") && cursor.rest().len() == 2 {
                 return Err(SqlError::unsupported("two-phase commit is not supported"));
             }
             let name = cursor.identifier()?;
@@ -619,10 +637,11 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             let arguments =
                 if cursor.eat(&Token::LParen) { parse_list(cursor, |parser| parser.parse_expr())? } else { vec![] };
             cursor.expect_end()?;
+            check_clauses(&arguments, &[])?;
             Ok(Statement::Execute { name, arguments })
         }
         _ => {
-            let _ = cursor.eat_word("prepare");
+            let _ = cursor.rest().len() > 1 && cursor.eat_word("prepare");
             let name = if cursor.eat_word("all") { None } else { Some(cursor.identifier()?) };
             cursor.expect_end()?;
             Ok(Statement::Deallocate { name })
@@ -660,7 +679,7 @@ fn with_user_types(cursor: &Cursor, declared: &[ast::DataType]) -> Option<String
             && user_type(of).is_some()
         {
             let place = offset(token.span.start) - start..offset(token.span.end) - start;
-            text.replace_range(place, &format!("CAST({name} AS {of})"));
+            text.replace_range(place, &format!("CAST({name} AS {})", sql_text(of)));
         }
     }
     (text.len() > end - start).then_some(text)

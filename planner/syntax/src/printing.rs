@@ -4,8 +4,12 @@
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{Expr, Ident, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut};
+use sqlparser::ast::{
+    Expr, Ident, ObjectName, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
+};
 
+use crate::query_spellings::Exclusion;
+use crate::spellings::is_only;
 use crate::walk::WalkMut;
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
@@ -27,13 +31,40 @@ impl VisitorMut for Escaping {
     }
 
     fn post_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<()> {
-        if name.quote_style == Some('"') {
-            name.value = name.value.replace('"', "\"\"");
+        if let Some(quote @ ('"' | '\'')) = name.quote_style {
+            name.value = name.value.replace(quote, &format!("{quote}{quote}"));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+        if is_only(factor)
+            && let TableFactor::Table {
+                name,
+                with_hints,
+                alias: _,
+                args: _,
+                version: _,
+                with_ordinality: _,
+                partitions: _,
+                json_path: _,
+                sample: _,
+                index_hints: _,
+            } = factor
+        {
+            // A name without quotes is printed as it is.
+            *name = ObjectName::from(Ident::new(format!("ONLY {name}")));
+            with_hints.clear();
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::Function(call) = expr
+            && let Some(WindowType::WindowSpec(window)) = &mut call.over
+        {
+            Exclusion::spell_out(window);
+        }
         if let Expr::UnaryOp { op, expr: operand } = expr
             && *op != UnaryOperator::Not
             && starts_with_operator(operand)
@@ -45,7 +76,7 @@ impl VisitorMut for Escaping {
 }
 
 fn starts_with_operator(mut expr: &Expr) -> bool {
-    while let Expr::BinaryOp { left, .. } = expr {
+    while let Expr::BinaryOp { left, op: _, right: _ } = expr {
         expr = left;
     }
     matches!(expr, Expr::UnaryOp { .. })

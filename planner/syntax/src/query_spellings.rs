@@ -42,7 +42,9 @@ impl Exclusion {
     /// The real sort keys of a window, and its exclusion.
     #[must_use]
     pub fn split(order: &[OrderByExpr]) -> (&[OrderByExpr], Option<Self>) {
-        let [keys @ .., OrderByExpr { expr: Expr::Identifier(mark), .. }] = order else { return (order, None) };
+        let [keys @ .., OrderByExpr { expr: Expr::Identifier(mark), options: _, with_fill: _ }] = order else {
+            return (order, None);
+        };
         let is_marked = |of: &Self| mark.value.strip_prefix(EXCLUDE) == Some(of.words());
         let found = [Self::CurrentRow, Self::Group, Self::Ties].into_iter().find(is_marked);
         (if found.is_some() { keys } else { order }, found)

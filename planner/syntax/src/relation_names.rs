@@ -1,91 +1,171 @@
-//! The relations in the text of a view. The text is planned whenever the view is read, so it must follow their changes.
+//! The relations in the query of a view. The query is bound whenever the view is read, so it must follow their changes.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use sqlparser::ast::{self, Ident, ObjectName, TableFactor, VisitorMut};
+use sqlparser::ast::{self, TableAlias, TableFactor, VisitorMut};
 
-use crate::name::{Name, identifier, object_name};
+use crate::name::{Name, ident, identifier, object_name};
 use crate::printing::sql_text;
-use crate::query_spellings::Exclusion;
-use crate::spellings::is_only;
 use crate::trees::parse_query_text;
 use crate::walk::WalkMut;
 
-/// The text of a query after `replace` has seen each of its relations. A replacement is the text of another relation or
-/// a subquery, which takes the name of the original as its alias.
+type RelationVisit<'a> = &'a mut dyn FnMut(&Name, &mut TableFactor) -> Result<(), SqlError>;
+
+/// Visits each item of FROM that names a table or a view rather than a CTE.
+pub fn visit_named_relations(tree: &mut impl ast::VisitMut, each: RelationVisit<'_>) -> Result<(), SqlError> {
+    tree.walk_mut(&mut RelationWalk { each, scopes: Vec::new() }).break_value().map_or(Ok(()), Err)
+}
+
+/// The relations that a stored query reads.
+pub fn relations_in(text: &str) -> Result<Vec<Name>, SqlError> {
+    let mut names = Vec::new();
+    visit_named_relations(&mut Arc::unwrap_or_clone(parse_query_text(text)?), &mut |name, _| {
+        names.push(name.clone());
+        Ok(())
+    })?;
+    Ok(names)
+}
+
+/// A stored query after [`replace_relations`].
 pub fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<String>) -> Result<String, SqlError> {
     let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
-    let failed = query.walk_mut(&mut Mapping { replace, ctes: Vec::new() }).break_value();
-    failed.map_or_else(|| Ok(sql_text(&query)), Err)
+    replace_relations(&mut query, replace).map(|()| sql_text(&query))
 }
 
-struct Mapping<'a> {
-    replace: &'a mut dyn FnMut(&Name) -> Option<String>,
-    /// Names of the common table expressions so far.
-    ctes: Vec<String>,
+/// A replacement is the path of another relation, or a subquery over one. It takes over the original's visible name,
+/// ONLY and TABLESAMPLE.
+pub fn replace_relations(
+    query: &mut ast::Query,
+    replace: &mut dyn FnMut(&Name) -> Option<String>,
+) -> Result<(), SqlError> {
+    visit_named_relations(query, &mut |name, factor| {
+        let Some(replacement) = replace(name) else { return Ok(()) };
+        let query = parse_query_text(&format!("SELECT 1 FROM {replacement}"))?;
+        let Some(select) = query.body.as_select() else { return Ok(()) };
+        let mut original = std::mem::replace(factor, select.from[0].relation.clone());
+        let alias = alias_mut(&mut original).and_then(Option::take).unwrap_or_else(|| alias_of(&name.name, &[]));
+        visit_named_relations(factor, &mut |name, table| {
+            table.clone_from(&original);
+            rename_relation(table, name);
+            Ok(())
+        })?;
+        if let Some(place) = alias_mut(factor) {
+            *place = Some(alias);
+        }
+        Ok(())
+    })
 }
 
-impl VisitorMut for Mapping<'_> {
+pub(crate) fn rename_relation(factor: &mut TableFactor, to: &Name) {
+    if let TableFactor::Table {
+        name,
+        alias: _,
+        args: _,
+        with_hints: _,
+        version: _,
+        with_ordinality: _,
+        partitions: _,
+        json_path: _,
+        sample: _,
+        index_hints: _,
+    } = factor
+    {
+        *name = to.to_tree();
+    }
+}
+
+/// `SELECT * FROM (query) named (columns)`
+pub fn with_column_names(query: &ast::Query, columns: &[String]) -> Result<ast::Query, SqlError> {
+    let mut outer = Arc::unwrap_or_clone(parse_query_text("SELECT * FROM named")?);
+    visit_named_relations(&mut outer, &mut |name, factor| {
+        let alias = Some(alias_of(&name.name, columns));
+        *factor = TableFactor::Derived { lateral: false, subquery: Box::new(query.clone()), alias, sample: None };
+        Ok(())
+    })?;
+    Ok(outer)
+}
+
+fn alias_of(name: &str, columns: &[String]) -> TableAlias {
+    let columns = columns.iter().map(|column| ast::TableAliasColumnDef { name: ident(column), data_type: None });
+    TableAlias { explicit: false, name: ident(name), columns: columns.collect(), at: None }
+}
+
+fn alias_mut(factor: &mut TableFactor) -> Option<&mut Option<TableAlias>> {
+    match factor {
+        TableFactor::Table {
+            alias,
+            name: _,
+            args: _,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            sample: _,
+            index_hints: _,
+        }
+        | TableFactor::Derived { alias, lateral: _, subquery: _, sample: _ } => Some(alias),
+        _ => None,
+    }
+}
+
+struct RelationWalk<'a> {
+    each: RelationVisit<'a>,
+    /// The queries around the item at hand, the innermost last.
+    scopes: Vec<CteScope>,
+}
+
+struct CteScope {
+    names: Vec<String>,
+    /// Number of the first names that are in scope.
+    visible_count: usize,
+}
+
+impl VisitorMut for RelationWalk<'_> {
     type Break = SqlError;
 
     fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
-        self.ctes.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| identifier(&cte.alias.name)));
+        let names: Vec<_> =
+            query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| identifier(&cte.alias.name)).collect();
+        self.scopes.push(CteScope {
+            visible_count: if query.with.as_ref().is_some_and(|with| with.recursive) { names.len() } else { 0 },
+            names,
+        });
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<SqlError> {
-        if let ast::Expr::Function(ast::Function { over: Some(ast::WindowType::WindowSpec(window)), .. }) = expr {
-            Exclusion::spell_out(window);
+    fn post_visit_query(&mut self, _query: &mut ast::Query) -> ControlFlow<SqlError> {
+        self.scopes.pop();
+        // The first queries within another are its CTEs, and each comes into scope at its end.
+        if let Some(outer) = self.scopes.last_mut() {
+            outer.visible_count += 1;
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
-        let was_only = is_only(factor);
-        self.map(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
-        if was_only {
-            spell_out(factor);
+        let TableFactor::Table {
+            name,
+            args: None,
+            alias: _,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            sample: _,
+            index_hints: _,
+        } = factor
+        else {
+            return ControlFlow::Continue(());
+        };
+        let name = object_name(name).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        let mut ctes = self.scopes.iter().flat_map(|scope| scope.names.iter().take(scope.visible_count));
+        if name.schema.is_none() && ctes.any(|cte| *cte == name.name) {
+            return ControlFlow::Continue(());
         }
-        ControlFlow::Continue(())
-    }
-}
-
-impl Mapping<'_> {
-    fn map(&mut self, factor: &mut TableFactor) -> Result<(), SqlError> {
-        let TableFactor::Table { name, alias, args: None, .. } = factor else { return Ok(()) };
-        let name = object_name(name)?;
-        if name.schema.is_none() && self.ctes.contains(&name.name) {
-            return Ok(());
-        }
-        let Some(replacement) = (self.replace)(&name) else { return Ok(()) };
-        let alias = alias.as_ref().map_or_else(|| quote_identifier(&name.name), sql_text);
-        let text = format!("SELECT 1 FROM {replacement} {alias}");
-        if let Some(select) = parse_query_text(&text)?.body.as_select() {
-            factor.clone_from(&select.from[0].relation);
-        }
-        Ok(())
-    }
-}
-
-/// Puts ONLY before all tables of a tree that is about to be printed.
-fn spell_out(factor: &mut TableFactor) {
-    let _ = factor.walk_mut(&mut Spelling);
-}
-
-struct Spelling;
-
-impl VisitorMut for Spelling {
-    type Break = ();
-
-    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        if let TableFactor::Table { name, with_hints, .. } = factor {
-            // A name without quotes is printed as it is.
-            *name = ObjectName::from(vec![Ident::new(format!("ONLY {}", sql_text(&*name)))]);
-            with_hints.clear();
-        }
-        ControlFlow::Continue(())
+        (self.each)(&name, factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }

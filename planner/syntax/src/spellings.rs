@@ -11,6 +11,7 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use crate::dialect::Postgres;
+use crate::ignored_clauses::note_ignored;
 pub(crate) use crate::keywords::keyword;
 use crate::walk::WalkMut;
 
@@ -51,6 +52,10 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 tokens.remove(at + 1);
                 continue;
             }
+            [Keyword::FOR, Keyword::READ, Keyword::ONLY] => {
+                tokens.drain(at..at + 3);
+                continue;
+            }
             // `OF a, b` becomes one clause for each table.
             [Keyword::FOR, Keyword::UPDATE | Keyword::SHARE, Keyword::OF] if is(&tokens, at + 4, &Token::Comma) => {
                 let clause = tokens[at..at + 3].to_vec();
@@ -75,6 +80,7 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                     && at + 2 < tokens.len()
                     && tokens[1..3].iter().any(|word| keyword(word) == Keyword::INDEX) =>
             {
+                note_ignored("TABLESPACE");
                 tokens.drain(at + 1..at + 3);
             }
             // In MERGE.
@@ -136,7 +142,21 @@ fn set_columns_into_name(tokens: &mut Vec<TokenWithSpan>, open: usize) {
 
 /// Whether a table is written with ONLY.
 pub fn is_only(factor: &TableFactor) -> bool {
-    let TableFactor::Table { with_hints, .. } = factor else { return false };
+    let TableFactor::Table {
+        with_hints,
+        name: _,
+        alias: _,
+        args: _,
+        version: _,
+        with_ordinality: _,
+        partitions: _,
+        json_path: _,
+        sample: _,
+        index_hints: _,
+    } = factor
+    else {
+        return false;
+    };
     matches!(with_hints.as_slice(), [Expr::Identifier(hint)] if hint.value == ONLY_HINT)
 }
 
@@ -262,7 +282,21 @@ fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
     }
     let dialect = Postgres::for_tokens(rest.len());
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(rest.clone());
-    if !matches!(parser.parse_table_factor(), Ok(TableFactor::Table { args: None, .. })) {
+    if !matches!(
+        parser.parse_table_factor(),
+        Ok(TableFactor::Table {
+            args: None,
+            name: _,
+            alias: _,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            sample: _,
+            index_hints: _
+        })
+    ) {
         return;
     }
     let (end, span) = (parser.index().min(rest.len()), tokens[only].span);

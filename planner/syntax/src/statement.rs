@@ -18,7 +18,8 @@ use crate::name::Name;
 use crate::routines::statement::CodeStatement;
 use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
-use crate::statements::constraints::ConstraintSpec;
+use crate::statements::columns::ColumnValue;
+use crate::statements::constraints::WrittenConstraint;
 use crate::statements::continuous::ContinuousStatement;
 use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
@@ -127,7 +128,7 @@ pub enum Statement {
     /// VACUUM or ANALYZE, with each table that it names and a query of the named columns.
     Vacuum {
         tag: &'static str,
-        queries: Vec<(Name, String)>,
+        queries: Vec<(Name, Arc<ast::Query>)>,
     },
     /// Resets one parameter, or all for `None`.
     Reset {
@@ -263,9 +264,12 @@ pub struct CreateTableAs {
 pub struct CreateTable {
     pub table: Name,
     pub columns: Vec<Column>,
-    pub constraints: Vec<ConstraintSpec>,
+    pub constraints: Vec<WrittenConstraint>,
+    /// Defaults and generation expressions, by the name of their column.
+    pub values: Vec<(String, ColumnValue)>,
     /// Sequences of the columns, with the ids that the columns will get.
     pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
+    /// The identity columns.
     pub generated: Vec<Generated>,
     /// Names of the types that are not built in, by the position of their column.
     pub user_types: Vec<(usize, Name)>,
@@ -316,7 +320,7 @@ pub enum ObjectChange {
     /// Storage parameters or the tablespace of an index, which have no effect.
     Tune,
     Sequence(SequenceChange),
-    /// A change of a domain, as one of its column. VALIDATE CONSTRAINT has no action.
+    /// A change of a domain, as one of its column.
     Domain(Vec<TableAction>),
     /// Changes of a composite type's attributes, as those of columns.
     Attributes(Vec<TableAction>),
@@ -362,7 +366,7 @@ pub struct CreateObject {
 pub enum NewObject {
     /// A view. `columns` is empty if the names are those of the query.
     View {
-        query: String,
+        query: Arc<ast::Query>,
         columns: Vec<String>,
         options: ViewOptions,
     },

@@ -30,3 +30,4 @@ pub(crate) mod extensions;
 pub(crate) mod lock_table;
 pub(crate) mod vacuum;
 pub mod writes;
+pub mod backfill;

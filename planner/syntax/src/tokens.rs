@@ -44,6 +44,7 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     });
     tokens.dedup_by(continues_string);
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    join_unicode_names(text, &mut tokens)?;
     tokens.shrink_to_fit();
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token {
@@ -66,6 +67,29 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     // The tokens are copied for each statement, and twice for the parser.
     checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)
+}
+
+/// Makes one name of each `U&"d\0061ta"`, which sqlparser reads as the operator `&` between two columns.
+fn join_unicode_names(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
+    for at in (0..tokens.len()).rev() {
+        if let [first, TokenWithSpan { token: Token::Ampersand, span }, last, ..] = &tokens[at..]
+            && let (Token::Word(prefix), Token::Word(name)) = (&first.token, &last.token)
+            && prefix.value.eq_ignore_ascii_case("u")
+            && prefix.quote_style.is_none()
+            && name.quote_style.is_some()
+            && (first.span.end, span.end) == (span.start, last.span.start)
+        {
+            checkpoint();
+            let literal = format!("U&'{}'", name.value.replace('\'', "''"));
+            let decoded = Tokenizer::new(&PostgreSqlDialect {}, &literal).tokenize().unwrap_or_default();
+            let [Token::UnicodeStringLiteral(name)] = decoded.as_slice() else {
+                return Err(syntax_error(text, Some(last)));
+            };
+            let name = TokenWithSpan::new(Token::make_word(name, Some('"')), first.span.union(&last.span));
+            tokens.splice(at..at + 3, [name]);
+        }
+    }
+    Ok(())
 }
 
 fn cut_name(word: &mut Word) {

@@ -12,8 +12,9 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
-use crate::foreign_clauses::check_clauses;
-use crate::printing::sql_text;
+pub use crate::foreign_clauses::has_aggregate_clause;
+use crate::foreign_clauses::{check_clauses, ignore_row_locks};
+use crate::name::Name;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
@@ -26,6 +27,11 @@ const RECURSION_MAX: usize = 100;
 /// Parses the tokens of a single query.
 pub(crate) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
     query_from(TextOrigin::Client, text, tokens)
+}
+
+/// Parses the query of a materialized view, a new table or a COPY. These take no row locks.
+pub(crate) fn parse_unlocked_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
+    parse_query(text, tokens).inspect(|query| ignore_row_locks(query))
 }
 
 /// Parses a query that Meridian has printed. A stored view keeps the clauses that an earlier release accepted.
@@ -52,24 +58,48 @@ fn query_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Resul
 
 /// Parses one expression, such as a column's DEFAULT.
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
-    let tokens = tokenize(text)?;
+    expression_from(text, &tokenize(text)?)
+}
+
+fn expression_from(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Expr, SqlError> {
     let dialect = Postgres::for_tokens(tokens.len()).with_origin(TextOrigin::Printed);
-    let mut parser =
-        Parser::new(&dialect).with_tokens_with_locations(respelled_queries(respelled(with_selects(&tokens))));
-    let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
-    Ok(expr)
+    let mut parser = Parser::new(&dialect)
+        .with_recursion_limit(RECURSION_MAX)
+        .with_tokens_with_locations(respelled_queries(respelled(with_selects(tokens))));
+    parser.parse_expr().map_err(|error| parser_error(text, tokens, &error))
 }
 
 /// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
-pub(crate) fn bare_text(expr: &ast::Expr) -> String {
-    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { sql_text(expr) }
+pub(crate) fn bare(expr: &ast::Expr) -> ast::Expr {
+    if let ast::Expr::Nested(inner) = expr { bare(inner) } else { expr.clone() }
 }
 
-/// Whether a call has DISTINCT, ORDER BY, FILTER, OVER or another clause of aggregates and window functions.
-pub fn has_aggregate_clause(call: &ast::Function) -> bool {
-    let has_inner = matches!(&call.args, ast::FunctionArguments::List(list)
-        if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) || !list.clauses.is_empty());
-    has_inner || call.filter.is_some() || call.over.is_some() || !call.within_group.is_empty()
+/// Parses a part of a client's statement as if it stood between two fixed texts.
+pub(crate) fn parse_within(
+    text: &str,
+    before: &str,
+    tokens: &[TokenWithSpan],
+    after: &str,
+) -> Result<ast::Statement, SqlError> {
+    parse_sql(text, &[&placeless_tokens(before)?, tokens, &placeless_tokens(after)?].concat())
+}
+
+/// Parses a generated expression that joins a client's tree, where its places would point at other tokens.
+pub fn generated_expression(text: &str) -> Result<ast::Expr, SqlError> {
+    expression_from(text, &placeless_tokens(text)?)
+}
+
+fn placeless_tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
+    Ok(tokenize(text)?.into_iter().map(|token| TokenWithSpan::wrap(token.token)).collect())
+}
+
+/// The query for some columns of a table, or for all of them.
+pub(crate) fn columns_query(table: &Name, columns: &[String]) -> Result<Arc<ast::Query>, SqlError> {
+    let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
+    let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
+    let table = table.schema.iter().chain([&table.name]).map(quote).collect::<Vec<_>>().join(".");
+    let text = format!("SELECT {} FROM {table}", if list.is_empty() { "*" } else { &list });
+    parse_query(&text, &placeless_tokens(&text)?)
 }
 
 pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {

@@ -9,6 +9,7 @@ use sqlparser::tokenizer::Span;
 use crate::name::{Name, identifier, object_name};
 use crate::tokens::offset_of;
 use crate::trees::{parse_expression, parse_query_text};
+use crate::types::element_type;
 use crate::walk::visit_expressions;
 
 /// The places of the names that select fields, as `a` does in `(c).a`. A walk takes these for the names of columns.
@@ -34,14 +35,12 @@ fn fields_of(expr: &Expr) -> impl Iterator<Item = &ast::Ident> {
 /// A stored query or expression in which each type that passes the test has the name `to`.
 pub fn with_type_renamed(text: &str, is_it: &dyn Fn(&Name) -> bool, to: &str) -> String {
     replaced(text, to, &|expr| {
-        let (Expr::Cast { data_type, .. } | Expr::TypedString(ast::TypedString { data_type, .. })) = expr else {
+        let (Expr::Cast { data_type, kind: _, expr: _, format: _ }
+        | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ })) = expr
+        else {
             return Vec::new();
         };
-        let element = match data_type {
-            DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => element,
-            other => other,
-        };
-        match element {
+        match element_type(data_type).unwrap_or(data_type) {
             DataType::Custom(name, _) if object_name(name).is_ok_and(|name| is_it(&name)) => {
                 vec![Span::union_iter(name.0.iter().filter_map(|part| Some(part.as_ident()?.span)))]
             }

@@ -55,23 +55,58 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         DataType::Bytea => SqlType::Bytea,
         DataType::JSONB => SqlType::Jsonb,
         DataType::JSON => SqlType::Json,
-        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) if modifier(element)?.is_some() => {
+        _ if let Some(element) = element_type(data_type)
+            && modifier(element)?.is_some() =>
+        {
             let element = element.to_string().to_ascii_lowercase();
             return Err(SqlError::unsupported(format!("arrays of type {element} are not supported"))
                 .with_hint("Leave out the digits: arrays then keep all of them."));
         }
-        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => match sql_type(element)? {
+        _ if let Some(element) = element_type(data_type) => match sql_type(element)? {
             // PostgreSQL does not distinguish int[][] from int[] either, but its values may have any number of
             // dimensions.
             SqlType::Array(_) => return Err(SqlError::unsupported("arrays of several dimensions are not supported")),
             element => SqlType::Array(Box::new(element)),
         },
+        DataType::Custom(..) if let Some(spelled) = keyword_form(data_type) => sql_type(&spelled)?,
         DataType::Custom(name, arguments) => custom(&unquoted(name), arguments)?,
         other => {
             let name = other.to_string();
             return Err(missing_type(&name).unwrap_or_else(|| unknown_type(&name)));
         }
     })
+}
+
+/// `timestamptz(3)` for `"timestamptz"(3)` or `pg_catalog.timestamptz(3)`, and likewise for other digits.
+fn keyword_form(data_type: &DataType) -> Option<DataType> {
+    let DataType::Custom(name, arguments) = data_type else { return None };
+    let digits = arguments.first()?.parse().ok()?;
+    let name = unquoted(name).to_ascii_lowercase();
+    Some(match (name.strip_prefix("pg_catalog.").unwrap_or(&name), &arguments[1..]) {
+        ("time", []) => DataType::Time(Some(digits), TimezoneInfo::None),
+        ("timetz", []) => DataType::Time(Some(digits), TimezoneInfo::Tz),
+        ("timestamp", []) => DataType::Timestamp(Some(digits), TimezoneInfo::None),
+        ("timestamptz", []) => DataType::Timestamp(Some(digits), TimezoneInfo::Tz),
+        ("numeric", []) => DataType::Numeric(ExactNumberInfo::Precision(digits)),
+        ("numeric", [scale]) => DataType::Numeric(ExactNumberInfo::PrecisionAndScale(digits, scale.parse().ok()?)),
+        _ => return None,
+    })
+}
+
+/// The type of the elements of `type[]` or `type ARRAY`. As in PostgreSQL, a declared size is no limit.
+pub fn element_type(data_type: &DataType) -> Option<&DataType> {
+    match data_type {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) => {
+            Some(element)
+        }
+        _ => None,
+    }
+}
+
+/// Whether a collation compares strings byte by byte, which is the only order here.
+pub fn is_bytewise(collation: &ObjectName) -> bool {
+    let name = collation.0.last().and_then(ObjectNamePart::as_ident);
+    name.is_some_and(|name| ["C", "POSIX", "default", "ucs_basic"].contains(&name.value.as_str()))
 }
 
 /// A name in quotes can be a type's name in the catalog, such as `"int4"`, but no keyword such as `"integer"`.
@@ -98,7 +133,7 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
     }
     let element = folded.strip_prefix('_');
     if let Some(element) = element.and_then(SqlType::parse) {
-        return Ok(SqlType::Array(Box::new(element)));
+        return Ok(SqlType::Array(Box::new(custom(&folded[1..], arguments).unwrap_or(element))));
     }
     let text = if arguments.is_empty() { folded.to_owned() } else { format!("{folded}({})", arguments.join(",")) };
     if folded == "bpchar" && arguments.is_empty() {
@@ -139,10 +174,10 @@ fn numeric_limits(limits: ExactNumberInfo) -> Result<Option<(u16, i16)>, SqlErro
 fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlError> {
     match length {
         None => Ok(None),
-        Some(CharacterLength::IntegerLength { length: 0, .. }) => {
+        Some(CharacterLength::IntegerLength { length: 0, unit: _ }) => {
             Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar must be at least 1"))
         }
-        Some(CharacterLength::IntegerLength { length, .. }) if length <= VARCHAR_LENGTH_MAX.into() => {
+        Some(CharacterLength::IntegerLength { length, unit: _ }) if length <= VARCHAR_LENGTH_MAX.into() => {
             Ok(Some(length as u32))
         }
         Some(_) => Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar cannot exceed 10485760")),
@@ -157,6 +192,7 @@ pub fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlError> {
         DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => {
             numeric_limits(*limits)?.and_then(|(precision, scale)| Modifier::of_numeric(precision, scale))
         }
+        DataType::Custom(..) if let Some(spelled) = keyword_form(data_type) => modifier(&spelled)?,
         DataType::Interval { fields: None, precision: None } => None,
         DataType::Interval { fields, precision } => {
             let fields = fields.as_ref().map(|fields| interval_fields(&fields.to_string())).transpose()?;

@@ -62,6 +62,13 @@ impl Binder<'_> {
         self.level().within = outer;
         let (arguments, mut order) = parts?;
         let value = self.call(&written.name, arguments)?;
+        // A call such as `float8(x)` is a cast, and may be bound as its argument alone.
+        if !matches!(value.node, Node::Call(_)) && has_aggregate_clause(written) && !self.is_in_view() {
+            return Err(SqlError::new(
+                WRONG_OBJECT_TYPE,
+                format!("{} is not an aggregate or window function", written.name),
+            ));
+        }
         let Node::Call(call) = &value.node else { return Ok((value, None)) };
         check_clauses(written, &clauses, call)?;
         let is_window_function = call.function.kind == Kind::Window && written.over.is_some();
@@ -177,17 +184,27 @@ fn level_of(aggregate: &Aggregate) -> usize {
 }
 
 fn clauses_of(written: &ast::Function) -> Result<Clauses<'_>> {
-    let ignores_nulls = written.null_treatment == Some(ast::NullTreatment::IgnoreNulls);
+    let ast::Function {
+        args,
+        null_treatment,
+        name: _,
+        uses_odbc_syntax: _,
+        parameters: _,
+        within_group: _,
+        filter: _,
+        over: _,
+    } = written;
+    let ignores_nulls = *null_treatment == Some(ast::NullTreatment::IgnoreNulls);
     let mut clauses = Clauses { ignores_nulls, ..Clauses::default() };
-    let list = match &written.args {
+    let ast::FunctionArgumentList { duplicate_treatment, args, clauses: inner } = match args {
         FunctionArguments::None => return Ok(clauses),
         FunctionArguments::Subquery(_) => return Err(syntax("syntax error at or near \"SELECT\"")),
         FunctionArguments::List(list) => list,
     };
-    clauses.is_star = matches!(list.args.as_slice(), [ast::FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]);
-    clauses.arguments = if clauses.is_star { &[] } else { &list.args };
-    clauses.is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
-    for clause in &list.clauses {
+    clauses.is_star = matches!(args.as_slice(), [ast::FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]);
+    clauses.arguments = if clauses.is_star { &[] } else { args };
+    clauses.is_distinct = *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
+    for clause in inner {
         match clause {
             FunctionArgumentClause::OrderBy(order) => clauses.order = order,
             FunctionArgumentClause::IgnoreOrRespectNulls(treatment) => {

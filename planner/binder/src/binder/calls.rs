@@ -310,9 +310,11 @@ pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Res
             return (Some(identifier(name)), Ok(right));
         }
         FunctionArg::Unnamed(value) => (None, value),
-        FunctionArg::Named { name, arg, .. }
-        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, .. } => (Some(identifier(name)), arg),
-        FunctionArg::ExprNamed { name, arg, .. } => (Some(name.to_string()), arg),
+        FunctionArg::Named { name, arg, operator: _ }
+        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, operator: _ } => {
+            (Some(identifier(name)), arg)
+        }
+        FunctionArg::ExprNamed { name, arg, operator: _ } => (Some(name.to_string()), arg),
     };
     (name, if let FunctionArgExpr::Expr(value) = value { Ok(value) } else { Err(value) })
 }

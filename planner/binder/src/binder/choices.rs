@@ -19,7 +19,9 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         let mut case = self.conditionally("CASE", |binder| {
             let operand = operand.map(|operand| binder.expr(operand).and_then(|of| binder.known(of))).transpose()?;
-            let branch = |branch: &ast::CaseWhen| Ok((binder.expr(&branch.condition)?, binder.expr(&branch.result)?));
+            let branch = |ast::CaseWhen { condition, result }: &ast::CaseWhen| {
+                Ok((binder.expr(condition)?, binder.expr(result)?))
+            };
             let branches = branches.iter().map(branch).collect::<Result<_>>()?;
             Ok(Case { operand, branches, otherwise: otherwise.map(|value| binder.expr(value)).transpose()? })
         })?;

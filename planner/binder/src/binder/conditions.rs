@@ -136,7 +136,19 @@ fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
     if like.is_any {
         return Some((like.pattern.clone(), false));
     }
-    let ast::Expr::Function(ast::Function { name, args, .. }) = like.pattern else { return None };
+    let ast::Expr::Function(ast::Function {
+        name,
+        args,
+        uses_odbc_syntax: _,
+        parameters: _,
+        within_group: _,
+        filter: _,
+        null_treatment: _,
+        over: _,
+    }) = like.pattern
+    else {
+        return None;
+    };
     let is_all = match super::keyword_calls::keyword_of(name)?.as_str() {
         "all" => true,
         "some" => false,

@@ -25,20 +25,20 @@ impl Binder<'_> {
 
     /// With `are_shared`, several plans may read the CTEs, so the uncorrelated ones become parts of the statement.
     pub(super) fn ctes(&mut self, with: &ast::With, are_shared: bool) -> Result<()> {
+        let ast::With { recursive, cte_tables, with_token: _ } = with;
         let mut names = HashSet::new();
-        if let Some(again) = with.cte_tables.iter().find(|cte| !names.insert(name_of(cte))) {
+        if let Some(again) = cte_tables.iter().find(|cte| !names.insert(name_of(cte))) {
             let message = format!("WITH query name \"{}\" specified more than once", name_of(again));
             return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place_of(again.alias.name.span)));
         }
-        let mut unbound: Vec<&ast::Cte> = with.cte_tables.iter().collect();
-        let sees_later = with.recursive && self.statement.is_some();
+        let mut unbound: Vec<&ast::Cte> = cte_tables.iter().collect();
+        let sees_later = *recursive && self.statement.is_some();
         while !unbound.is_empty() {
             let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
             if sees_later {
                 self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
-            self.level().recursion =
-                with.recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });
+            self.level().recursion = recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });
             let bound = self.cte(written, are_shared);
             self.level().recursion = None;
             bound?;
@@ -47,8 +47,9 @@ impl Binder<'_> {
     }
 
     fn cte(&mut self, written: &ast::Cte, is_shared: bool) -> Result<()> {
+        let ast::Cte { query, materialized, alias: _, from: _, closing_paren_token: _ } = written;
         let name = name_of(written);
-        let whole = without_parentheses(&written.query);
+        let whole = without_parentheses(query);
         if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1) {
             let operation = self.write(write, whole.with.as_ref(), ColumnUse::Internal)?;
             let columns = operation.result().map(|(rows, _)| columns_of(written, &rows.query, false)).transpose()?;
@@ -58,7 +59,7 @@ impl Binder<'_> {
         }
         let (query, step) = self.terms(written)?;
         let columns = columns_of(written, &query, step.is_some())?;
-        let is_materialized = written.materialized.map(|word| word == CteAsMaterialized::Materialized);
+        let is_materialized = materialized.map(|word| word == CteAsMaterialized::Materialized);
         let cte = Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
         if !is_shared || !self.share_cte(&cte) {
             self.level().query.ctes.push(cte);

@@ -7,6 +7,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::columns::user_type;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::types::element_type;
 use meridian_proto::SqlType;
 use meridian_proto::object::Domain;
 use meridian_proto::types::ARRAY_OID_BIT;
@@ -27,7 +28,7 @@ impl Binder<'_> {
 
     /// The domain of the elements that a cast to an array names, and its base type.
     pub(super) fn domain_of_elements(&self, name: &ast::DataType) -> Result<Option<(Arc<DomainType>, Field)>> {
-        let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = name else { return Ok(None) };
+        let Some(element) = element_type(name) else { return Ok(None) };
         let Some((domain, base)) = self.domain_named(element) else { return Ok(None) };
         if base.of.element().is_some() {
             return Err(SqlError::unsupported("arrays of a domain over an array are not supported"));

@@ -3,8 +3,9 @@
 use meridian_pgtypes::Shifting;
 use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_syntax::types::is_bytewise;
 use meridian_proto::SqlType;
-use sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Syntax};
+use sqlparser::ast::{self, Expr as Syntax};
 
 use super::Binder;
 use super::clause::Clause;
@@ -14,9 +15,6 @@ use super::keyword_calls::BARE;
 use super::operators::{not, symbol_of};
 use crate::tree::{Expr, Sublink, Test};
 use crate::{Result, deeper};
-
-/// Collations that compare texts byte by byte, which is our only order.
-const COLLATIONS: [&str; 4] = ["C", "POSIX", "default", "ucs_basic"];
 
 impl Binder<'_> {
     pub(super) fn expr(&mut self, written: &Syntax) -> Result<Expr> {
@@ -44,14 +42,14 @@ impl Binder<'_> {
             Syntax::UnaryOp { op, expr } => self.unary(*op, expr),
             Syntax::Function(call) => self.function(call),
             Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),
-            Syntax::TypedString(typed) => {
-                self.written_cast(&ast::CastKind::Cast, &Syntax::Value(typed.value.clone()), &typed.data_type)
+            Syntax::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+                self.written_cast(&ast::CastKind::Cast, &Syntax::Value(value.clone()), data_type)
             }
             Syntax::Interval(interval) => self.interval(interval),
-            Syntax::Case { operand, conditions, else_result, .. } => {
+            Syntax::Case { operand, conditions, else_result, case_token: _, end_token: _ } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
             }
-            Syntax::Array(array) => self.array(&array.elem, None),
+            Syntax::Array(ast::Array { elem, named: _ }) => self.array(elem, None),
             Syntax::Tuple(items) => {
                 let values = items.iter().map(|item| self.expanded(item)).collect::<Result<Vec<_>>>()?;
                 Ok(self.row(values.concat()))
@@ -80,7 +78,7 @@ impl Binder<'_> {
                 let value = self.expr(expr)?;
                 self.quantified_query(if *negated { "<>" } else { "=" }, value, subquery, *negated)
             }
-            Syntax::AnyOp { left, compare_op, right, .. } | Syntax::AllOp { left, compare_op, right } => {
+            Syntax::AnyOp { left, compare_op, right, is_some: _ } | Syntax::AllOp { left, compare_op, right } => {
                 let value = self.expr(left)?;
                 self.quantifier(&symbol_of(compare_op), value, right, matches!(written, Syntax::AllOp { .. }))
             }
@@ -103,7 +101,6 @@ impl Binder<'_> {
     }
 
     fn call_form(&mut self, written: &Syntax) -> Result<Expr> {
-        const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
         match written {
             Syntax::AtTimeZone { timestamp, time_zone } => {
                 let zone = self.expr(time_zone)?;
@@ -115,11 +112,9 @@ impl Binder<'_> {
                 }
                 self.built_in("timezone", vec![self.abbreviated(&zone).unwrap_or(zone), time])
             }
-            Syntax::Extract { field, expr, .. } => self.extract(field, expr),
-            Syntax::Ceil { expr, field } if *field == WHOLE => self.of_operands("ceil", &[Some(expr)]),
-            Syntax::Floor { expr, field } if *field == WHOLE => self.of_operands("floor", &[Some(expr)]),
+            Syntax::Extract { field, expr, syntax: _ } => self.extract(field, expr),
             Syntax::Position { expr, r#in } => self.of_operands("position", &[Some(r#in), Some(expr)]),
-            Syntax::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+            Syntax::Substring { expr, substring_from, substring_for, shorthand, special: _ } => {
                 let name = if *shorthand { "substr" } else { "substring" };
                 self.substring(name, expr, substring_from.as_deref(), substring_for.as_deref())
             }
@@ -145,7 +140,7 @@ impl Binder<'_> {
 
     fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
         let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
-        if COLLATIONS.contains(&name) {
+        if is_bytewise(collation) {
             return self.expr(value);
         }
         Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
@@ -160,7 +155,9 @@ fn own_place(written: &Syntax) -> Option<Place> {
         Syntax::CompoundIdentifier(parts) => place_of(parts.first()?.span),
         Syntax::Value(value) => place_of(value.span),
         Syntax::Function(call) => place_of_name(&call.name),
-        Syntax::Case { case_token, .. } => place_of(case_token.0.span),
+        Syntax::Case { case_token, end_token: _, operand: _, conditions: _, else_result: _ } => {
+            place_of(case_token.0.span)
+        }
         _ => None,
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
 use meridian_planner_syntax::spellings::is_only;
-use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
 
@@ -41,18 +40,34 @@ impl Binder<'_> {
         Ok(From::Relation(match factor {
             TableFactor::Table {
                 name,
-                args: Some(ast::TableFunctionArgs { args, .. }),
+                args: Some(ast::TableFunctionArgs { args, settings: _ }),
                 alias,
                 with_ordinality,
-                ..
+                with_hints: _,
+                version: _,
+                partitions: _,
+                json_path: _,
+                sample: _,
+                index_hints: _,
             }
-            | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+            | TableFactor::Function { name, args, alias, with_ordinality, lateral: _ } => {
                 self.function_in_from(name, args, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
             }
-            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
+            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, with_offset_alias: _ } => {
                 self.unnest_in_from(array_exprs, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
             }
-            TableFactor::Table { name, alias, sample, .. } => {
+            TableFactor::Table {
+                name,
+                alias,
+                sample,
+                args: _,
+                with_hints: _,
+                version: _,
+                with_ordinality: _,
+                partitions: _,
+                json_path: _,
+                index_hints: _,
+            } => {
                 let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
                 let (columns, source) = found.map_err(|error| error.at(place_of_name(name)))?;
                 self.add_relation(object_name(name)?.name, alias.as_ref(), columns, source)?
@@ -111,13 +126,14 @@ impl Binder<'_> {
     /// The percentage of TABLESAMPLE. Both methods draw single rows.
     fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Expr> {
         let (ast::TableSampleKind::BeforeTableAlias(sample) | ast::TableSampleKind::AfterTableAlias(sample)) = sample;
-        if sample.seed.is_some() {
+        let ast::TableSample { name, quantity, seed, modifier: _, bucket: _, offset: _ } = sample.as_ref();
+        if seed.is_some() {
             return Err(SqlError::unsupported("TABLESAMPLE with REPEATABLE is not supported"));
         }
-        let Some(quantity) = sample.quantity.as_ref().filter(|of| of.unit.is_none() && sample.name.is_some()) else {
+        let (Some(_), Some(ast::TableSampleQuantity { parenthesized: _, value, unit: None })) = (name, quantity) else {
             return Err(foreign_syntax(sample));
         };
-        let percent = self.seeing(usize::MAX, |binder| binder.expr(&quantity.value))?;
+        let percent = self.seeing(usize::MAX, |binder| binder.expr(value))?;
         self.argument_of(percent, &Type::Float8, "TABLESAMPLE")
     }
 
@@ -145,17 +161,17 @@ impl Binder<'_> {
             }
             None => {}
         }
-        let (tree, mut parameters) = (parse_query_text(&view.query)?, Parameters::default());
+        let mut parameters = Parameters::default();
         let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
         inner.views = std::mem::take(&mut self.views);
-        let query = inner.query(&tree);
+        let query = inner.query(&view.query);
         self.views = inner.views;
         Ok(self.keep_view(key, Arc::new(query.map_err(SqlError::without_place)?)))
     }
 
     /// Whether a stored view is being bound. It may have clauses that an earlier release accepted and ignored.
     pub(super) fn is_in_view(&self) -> bool {
-        self.views.values().any(Option::is_none)
+        self.catalog.is_in_view() || self.views.values().any(Option::is_none)
     }
 
     fn keep_view(&mut self, key: (Option<String>, String), query: Arc<Query>) -> Arc<Query> {

@@ -112,17 +112,33 @@ impl Binder<'_> {
 
     /// Gives a function that returns any record the columns of `AS t(a int, b text)`.
     fn define_columns(&mut self, call: &mut Expr, alias: Option<&ast::TableAlias>) -> Result<()> {
-        let defined = alias.iter().flat_map(|alias| &alias.columns).filter_map(|column| {
-            let of = self.type_name(column.data_type.as_ref()?);
-            Some(of.map(|of| Field { name: identifier(&column.name), ..of }))
-        });
+        let defined =
+            alias.iter().flat_map(|alias| &alias.columns).filter_map(|ast::TableAliasColumnDef { name, data_type }| {
+                let of = self.type_name(data_type.as_ref()?);
+                Some(of.map(|of| Field { name: identifier(name), ..of }))
+            });
         let fields = defined.collect::<Result<Vec<_>>>()?;
         if matches!(&call.of, Type::Record(record) if record.fields.is_empty()) {
             if fields.is_empty() {
                 return Err(syntax("a column definition list is required for functions returning \"record\""));
             }
             call.of = Type::record(fields);
+        } else if !self.is_in_view() && !repeats_types(&fields, &call.of) {
+            return Err(syntax("a column definition list is only allowed for functions returning \"record\""));
         }
         Ok(())
     }
+}
+
+/// Whether a column definition list only repeats the types of a function's result, as released versions allow.
+fn repeats_types(defined: &[Field], result: &Type) -> bool {
+    let returned = match result {
+        Type::Record(record) => record.fields.iter().map(|field| &field.of).collect(),
+        scalar => vec![scalar],
+    };
+    defined.iter().zip(returned).all(|(field, returned)| {
+        field.of == *returned
+            || field.of.is_string() && returned.is_string()
+            || field.of.is_integer() && returned.is_integer()
+    })
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, HashSet};
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::query_spellings::DISTINCT_SETS;
+use meridian_planner_syntax::trees::has_aggregate_clause;
 use meridian_proto::sqlstate::{GROUPING_ERROR, PROGRAM_LIMIT_EXCEEDED, STATEMENT_TOO_COMPLEX, WINDOWING_ERROR};
 use sqlparser::ast::{self, GroupByExpr};
 
 use super::Binder;
 use super::clause::Clause;
-use super::errors::foreign_syntax;
+use super::errors::{foreign_syntax, syntax};
 use super::keyword_calls::keyword_of;
 use super::scope::Level;
 use crate::tree::{ColumnRef, Expr, Groups, Node, Query, Source};
@@ -79,8 +80,9 @@ impl Binder<'_> {
                 Ok(sets)
             }
             // Within GROUPING SETS, sqlparser reads these as calls.
-            ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. })
-                if let Some(word @ ("rollup" | "cube")) = keyword_of(name).as_deref() =>
+            ast::Expr::Function(call)
+                if let ast::FunctionArguments::List(list) = &call.args
+                    && let Some(word @ ("rollup" | "cube")) = keyword_of(&call.name).as_deref() =>
             {
                 let items: Vec<_> = list
                     .args
@@ -88,6 +90,9 @@ impl Binder<'_> {
                     .filter_map(|of| super::calls::named(of).1.ok())
                     .map(|of| vec![of.clone()])
                     .collect();
+                if (items.len() < list.args.len() || has_aggregate_clause(call)) && !self.is_in_view() {
+                    return Err(syntax(format!("syntax error in {call}")));
+                }
                 let lists = self.lists(&items, groups)?;
                 if word == "cube" { cube(&lists) } else { Ok(rollup(&lists)) }
             }

@@ -47,6 +47,9 @@ impl Binder<'_> {
             return Err(syntax("cannot use DISTINCT or ORDER BY with WITHIN GROUP"));
         }
         let values: Vec<_> = list.args.iter().filter_map(|argument| named(argument).1.ok()).collect();
+        if values.len() < list.args.len() && !self.is_in_view() {
+            return Err(syntax("syntax error at or near \"*\""));
+        }
         if values.len() != call.within_group.len() {
             let all = values.into_iter().chain(call.within_group.iter().map(|key| &key.expr));
             let types = all.map(|value| Ok(self.expr(value)?.of.to_string())).collect::<Result<Vec<_>>>()?;

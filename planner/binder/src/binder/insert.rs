@@ -102,10 +102,11 @@ impl Binder<'_> {
         table: &Table,
         update: &ast::DoUpdate,
     ) -> Result<ConflictUpdate> {
+        let ast::DoUpdate { assignments, selection } = update;
         self.add_table(&WriteTarget { alias: Some("excluded".to_owned()), ..target.clone() }, table, Arc::new(()))?;
-        let mut values = self.set_clause(table, &update.assignments)?;
+        let mut values = self.set_clause(table, assignments)?;
         self.fill_defaults(table, &mut values)?;
-        let condition = update.selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let condition = selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
         let (mut rows, assigned) = self.new_values(table, values, condition)?;
         let width = table.schema.columns.len();
         let mut inputs: Vec<_> = references(TARGET, width).chain(references(EXCLUDED, width)).collect();

@@ -18,9 +18,10 @@ type Columns = Vec<(String, Expr)>;
 
 impl Binder<'_> {
     pub(super) fn joined(&mut self, joined: &ast::TableWithJoins) -> Result<From> {
+        let ast::TableWithJoins { relation, joins } = joined;
         let first = self.level().items.len();
-        let mut left = self.factor(&joined.relation)?;
-        for join in &joined.joins {
+        let mut left = self.factor(relation)?;
+        for join in joins {
             left = self.join(left, first, join)?;
         }
         Ok(left)
@@ -28,17 +29,18 @@ impl Binder<'_> {
 
     /// `first` is the first item of the left side.
     fn join(&mut self, left: From, first: usize, join: &ast::Join) -> Result<From> {
+        let ast::Join { relation, join_operator, global: _ } = join;
         let (mut kind, constraint) = kind_of(join)?;
         let middle = self.level().items.len();
         let forbid = |binder: &mut Self, is_forbidden: bool| {
             binder.level().items[first..middle].iter_mut().for_each(|item| item.is_forbidden = is_forbidden);
         };
         forbid(self, matches!(kind, JoinKind::Right | JoinKind::Full));
-        let right = self.factor(&join.relation)?;
+        let right = self.factor(relation)?;
         forbid(self, false);
         self.check_names(first, middle)?;
         let mut on = |written| self.seeing(first, |binder| binder.condition(written, Clause::JoinCondition));
-        if let JoinOperator::AsOf { match_condition, .. } = &join.join_operator {
+        if let JoinOperator::AsOf { match_condition, constraint: _ } = join_operator {
             kind = JoinKind::AsOf(on(match_condition)?);
         }
         let condition = match constraint {
@@ -113,9 +115,9 @@ impl Binder<'_> {
 fn kind_of(join: &ast::Join) -> Result<(JoinKind, &JoinConstraint)> {
     Ok(match &join.join_operator {
         JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => (JoinKind::Inner, on),
-        JoinOperator::Left(on) | JoinOperator::LeftOuter(on) | JoinOperator::AsOf { constraint: on, .. } => {
-            (JoinKind::Left, on)
-        }
+        JoinOperator::Left(on)
+        | JoinOperator::LeftOuter(on)
+        | JoinOperator::AsOf { constraint: on, match_condition: _ } => (JoinKind::Left, on),
         JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (JoinKind::Right, on),
         JoinOperator::FullOuter(on) => (JoinKind::Full, on),
         JoinOperator::Semi(on) | JoinOperator::LeftSemi(on) => (JoinKind::LeftSemi, on),

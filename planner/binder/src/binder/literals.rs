@@ -167,7 +167,9 @@ impl Binder<'_> {
 
     /// `INTERVAL '90' MINUTE`
     pub(super) fn interval(&mut self, interval: &ast::Interval) -> Result<Expr> {
-        let fields = match (&interval.leading_field, &interval.last_field) {
+        let ast::Interval { value, leading_field, leading_precision, last_field, fractional_seconds_precision } =
+            interval;
+        let fields = match (leading_field, last_field) {
             (None, _) => None,
             (Some(first), None) => Some(first.to_string()),
             (Some(first), Some(last)) => Some(format!("{first} to {last}")),
@@ -175,14 +177,14 @@ impl Binder<'_> {
         let invalid = || syntax(format!("syntax error in {interval}"));
         let fields = fields.map(|name| Fields::parse(&name).ok_or_else(invalid)).transpose()?;
         // sqlparser stores the digits with the first or the last field. Only seconds can have them.
-        let precision = interval.fractional_seconds_precision.or(interval.leading_precision);
+        let precision = fractional_seconds_precision.or(*leading_precision);
         let modifier = match (fields, modifier(&ast::DataType::Interval { fields: None, precision })?) {
             (None, modifier) => modifier,
             (fields, Some(Modifier::Interval { digits, .. })) => Some(Modifier::Interval { fields, digits }),
             (fields, _) => Some(Modifier::Interval { fields, digits: None }),
         };
-        let value = match interval.value.as_ref() {
-            ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(digits, _), .. }) => literal(digits),
+        let value = match value.as_ref() {
+            ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(digits, _), span: _ }) => literal(digits),
             other => self.expr(other)?,
         };
         self.cast(value, &Field { typmod: modifier.map(Typmod::Modifier), ..Field::new("", Type::Interval) })

@@ -44,7 +44,8 @@ impl Binder<'_> {
             }
             tables.push(table);
         }
-        let wait = match locks.iter().find_map(|lock| lock.nonblock.as_ref()) {
+        let waits = locks.iter().filter_map(|ast::LockClause { lock_type: _, of: _, nonblock }| nonblock.as_ref());
+        let wait = match waits.max_by_key(|wait| **wait == ast::NonBlock::Nowait) {
             None => RowWait::Wait,
             Some(ast::NonBlock::Nowait) => RowWait::Fail,
             Some(ast::NonBlock::SkipLocked) => RowWait::Skip,

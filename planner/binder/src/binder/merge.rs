@@ -43,18 +43,20 @@ struct ActionChoice {
 
 impl Binder<'_> {
     pub(super) fn merge_statement(&mut self, merge: &ast::Merge) -> Result<BoundMerge> {
-        let table = self.scan_target(&WriteTarget::of_factor(&merge.table)?)?;
-        let source = self.seeing(TARGET + 1, |binder| binder.factor(&merge.source))?;
+        let ast::Merge { table, source, on, clauses: written, merge_token: _, optimizer_hints: _, into: _, output: _ } =
+            merge;
+        let table = self.scan_target(&WriteTarget::of_factor(table)?)?;
+        let source = self.seeing(TARGET + 1, |binder| binder.factor(source))?;
         self.check_names(TARGET, TARGET + 1)?;
-        let mut on = self.condition(&merge.on, Clause::JoinCondition)?;
+        let mut on = self.condition(on, Clause::JoinCondition)?;
         let mut clauses = WhenClauses::default();
-        for (number, clause) in (0..).zip(&merge.clauses) {
+        for (number, clause) in (0..).zip(written) {
             let first_visible = if clause.clause_kind == MergeClauseKind::Matched { TARGET } else { TARGET + 1 };
             self.seeing(first_visible, |binder| binder.when_clause(&table, clause, number, &mut clauses))?;
         }
         let WhenClauses { matched, unmatched, mut changes, inserts } = clauses;
         // As a part of ON, the bounds of the only clause can prune chunks.
-        if let ([_], [(condition, _)]) = (merge.clauses.as_slice(), matched.branches.as_slice()) {
+        if let ([_], [(condition, _)]) = (written.as_slice(), matched.branches.as_slice()) {
             let bounds = condition.terms().into_iter().filter(|term| is_bound(term));
             on = and(on.terms().into_iter().chain(bounds).cloned().collect());
         }
@@ -125,7 +127,8 @@ impl Binder<'_> {
         number: i32,
         clauses: &mut WhenClauses,
     ) -> Result<()> {
-        let choice = match clause.clause_kind {
+        let ast::MergeClause { clause_kind, predicate, action, when_token: _ } = clause;
+        let choice = match clause_kind {
             MergeClauseKind::Matched => &mut clauses.matched,
             MergeClauseKind::NotMatched | MergeClauseKind::NotMatchedByTarget => &mut clauses.unmatched,
             MergeClauseKind::NotMatchedBySource => return Err(foreign_form()),
@@ -133,27 +136,28 @@ impl Binder<'_> {
         if choice.otherwise.is_some() {
             return Err(syntax("unreachable WHEN clause specified after unconditional WHEN clause"));
         }
-        let chosen = if matches!(clause.action, MergeAction::DoNothing { .. }) { NO_ACTION } else { number };
+        let chosen = if matches!(action, MergeAction::DoNothing { .. }) { NO_ACTION } else { number };
         let chosen = integer(chosen);
-        match &clause.predicate {
+        match predicate {
             Some(written) => choice.branches.push((self.condition(written, Clause::MergeCondition)?, chosen)),
             None => choice.otherwise = Some(chosen),
         }
         let is_chosen = Some(self.operator("=", vec![Expr::new(Node::Column(ACTION), Type::Int4), integer(number)])?);
-        match &clause.action {
+        match action {
             MergeAction::DoNothing { .. } => {}
             MergeAction::Delete { .. } => clauses.changes.push(self.changed_rows(table, None, is_chosen)?),
             MergeAction::Update(ast::MergeUpdateExpr {
                 kind: ast::MergeUpdateKind::Set(assignments),
                 update_predicate: None,
                 delete_predicate: None,
-                ..
+                update_token: _,
             }) => clauses.changes.push(self.changed_rows(table, Some(assignments), is_chosen)?),
             MergeAction::Insert(ast::MergeInsertExpr {
                 columns,
                 kind: ast::MergeInsertKind::Values(values),
                 insert_predicate: None,
-                ..
+                insert_token: _,
+                kind_token: _,
             }) if values.rows.len() == 1 => {
                 self.level().clause = Clause::SingleRow;
                 let cells =

@@ -69,7 +69,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn order_by(&mut self, written: Option<&ast::OrderBy>) -> Result<()> {
-        let items = match written.map(|order| &order.kind) {
+        let items = match written.map(|ast::OrderBy { kind, interpolate: _ }| kind) {
             None => return Ok(()),
             Some(OrderByKind::Expressions(items)) => items,
             Some(OrderByKind::All(_)) => return Err(foreign_syntax(&"ORDER BY ALL")),
@@ -124,14 +124,16 @@ impl Binder<'_> {
         let (limit, offset) = match clause {
             None => (None, None),
             Some(LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
-                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
+                (limit.as_ref(), offset.as_ref().map(|ast::Offset { value, rows: _ }| value))
             }
             Some(other) => return Err(foreign_syntax(other)),
         };
         let limit = match fetch {
             Some(fetch) if fetch.percent => return Err(foreign_syntax(fetch)),
-            Some(ast::Fetch { quantity: None, .. }) => Some(self.implicit(integer(1), &Type::Int8)?),
-            Some(fetch) => self.count(fetch.quantity.as_ref(), Clause::Limit)?,
+            Some(ast::Fetch { quantity: None, with_ties: _, percent: _ }) => {
+                Some(self.implicit(integer(1), &Type::Int8)?)
+            }
+            Some(ast::Fetch { quantity, with_ties: _, percent: _ }) => self.count(quantity.as_ref(), Clause::Limit)?,
             None => self.count(limit, Clause::Limit)?,
         };
         let offset = self.count(offset, Clause::Offset)?;

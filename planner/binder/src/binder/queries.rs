@@ -49,7 +49,9 @@ impl Binder<'_> {
             match body {
                 SetExpr::Select(select) => binder.select(select, clause)?,
                 SetExpr::Values(values) => binder.values(values)?,
-                SetExpr::SetOperation { op, set_quantifier, .. } => binder.set_operation(body, *op, *set_quantifier)?,
+                SetExpr::SetOperation { op, set_quantifier, left: _, right: _ } => {
+                    binder.set_operation(body, *op, *set_quantifier)?
+                }
                 SetExpr::Query(inner) => {
                     let inner = binder.query(inner)?;
                     binder.select_all("", inner.columns(), Source::Query(Arc::new(inner)))?;
@@ -72,8 +74,25 @@ impl Binder<'_> {
 
 impl<'a> Clauses<'a> {
     fn of(query: &'a ast::Query) -> Self {
-        let (with, order_by) = (query.with.as_ref(), query.order_by.as_ref());
-        Self { with, order_by, limit: query.limit_clause.as_ref(), fetch: query.fetch.as_ref(), locks: &query.locks }
+        let ast::Query {
+            with,
+            order_by,
+            limit_clause,
+            fetch,
+            locks,
+            body: _,
+            for_clause: _,
+            settings: _,
+            format_clause: _,
+            pipe_operators: _,
+        } = query;
+        Self {
+            with: with.as_ref(),
+            order_by: order_by.as_ref(),
+            limit: limit_clause.as_ref(),
+            fetch: fetch.as_ref(),
+            locks,
+        }
     }
 
     /// These clauses together with those within their parentheses; `None` if the inner ones must be applied first.

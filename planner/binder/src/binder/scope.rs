@@ -180,14 +180,14 @@ pub(super) fn with_volatility(mut query: Query) -> Query {
 
 /// Gives an item and its first columns the names of an alias.
 pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result<()> {
-    let Some(alias) = alias else { return Ok(()) };
-    let name = identifier(&alias.name);
-    let (available, specified) = (item.columns.len(), alias.columns.len());
+    let Some(ast::TableAlias { name: alias, columns, explicit: _, at: _ }) = alias else { return Ok(()) };
+    let name = identifier(alias);
+    let (available, specified) = (item.columns.len(), columns.len());
     if specified > available {
         let message = format!("table \"{name}\" has {available} columns available but {specified} columns specified");
-        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(alias.name.span)));
+        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(alias.span)));
     }
-    for ((name, _), column) in item.columns.iter_mut().zip(&alias.columns) {
+    for ((name, _), column) in item.columns.iter_mut().zip(columns) {
         *name = identifier(&column.name);
     }
     item.name = Some(name);

@@ -16,24 +16,50 @@ use crate::types::Field;
 impl Binder<'_> {
     /// `clause` is the one that the select list stands for.
     pub(super) fn select(&mut self, select: &ast::Select, clause: Clause) -> Result<()> {
-        if select.into.is_some() {
+        let ast::Select {
+            projection,
+            into,
+            from,
+            selection,
+            group_by,
+            having,
+            named_window,
+            qualify,
+            select_token: _,
+            optimizer_hints: _,
+            distinct: _,
+            select_modifiers: _,
+            top: _,
+            top_before_distinct: _,
+            exclude: _,
+            lateral_views: _,
+            prewhere: _,
+            connect_by: _,
+            cluster_by: _,
+            distribute_by: _,
+            sort_by: _,
+            window_before_qualify: _,
+            value_table_mode: _,
+            flavor: _,
+        } = select;
+        if into.is_some() {
             return Err(SqlError::unsupported("SELECT ... INTO in this place is not supported"));
         }
-        self.from(&select.from)?;
-        self.name_windows(&select.named_window)?;
+        self.from(from)?;
+        self.name_windows(named_window)?;
         self.level().clause = clause;
-        for item in &select.projection {
+        for item in projection {
             for (name, value) in self.select_item(item)? {
                 self.add_target(name, value);
             }
         }
         let mut condition =
             |written: &Option<ast::Expr>, clause| written.as_ref().map(|of| self.condition(of, clause)).transpose();
-        let (rows, having) = (condition(&select.selection, Clause::Where)?, condition(&select.having, Clause::Having)?);
-        let qualify = condition(&select.qualify, Clause::Qualify)?;
+        let (rows, having) = (condition(selection, Clause::Where)?, condition(having, Clause::Having)?);
+        let qualify = condition(qualify, Clause::Qualify)?;
         let query = &mut self.level().query;
         (query.condition, query.having, query.qualify) = (rows, having, qualify);
-        self.group_by(&select.group_by)
+        self.group_by(group_by)
     }
 
     pub(super) fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, Expr)>> {
@@ -65,8 +91,9 @@ impl Binder<'_> {
 
     pub(super) fn values(&mut self, values: &ast::Values) -> Result<()> {
         self.level().clause = Clause::Values;
-        let mut rows: Vec<Vec<Expr>> = Vec::with_capacity(values.rows.len());
-        for row in &values.rows {
+        let ast::Values { rows: written, explicit_row: _, value_keyword: _ } = values;
+        let mut rows: Vec<Vec<Expr>> = Vec::with_capacity(written.len());
+        for row in written {
             let row = row.content.iter().map(|cell| self.expanded(cell)).collect::<Result<Vec<_>>>()?.concat();
             if rows.first().is_some_and(|first| first.len() != row.len()) {
                 return Err(

@@ -8,7 +8,8 @@ use crate::Result;
 use crate::tree::Order;
 
 pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
-    let is_descending = match &item.options.sort {
+    let ast::OrderByExpr { expr: _, options: ast::OrderByOptions { sort, nulls_first }, with_fill: _ } = item;
+    let is_descending = match sort {
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
         Some(OrderBySort::Using(operator)) => match operator.0.last().map(ToString::to_string).as_deref() {
@@ -20,5 +21,5 @@ pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
             }
         },
     };
-    Ok(Order { by, is_descending, nulls_first: item.options.nulls_first.unwrap_or(is_descending) })
+    Ok(Order { by, is_descending, nulls_first: nulls_first.unwrap_or(is_descending) })
 }

@@ -4,8 +4,8 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::missing_type;
 use meridian_planner_syntax::name::object_name;
-use meridian_planner_syntax::types::{modifier, sql_type};
-use sqlparser::ast::{ArrayElemTypeDef, DataType};
+use meridian_planner_syntax::types::{element_type, modifier, sql_type};
+use sqlparser::ast::DataType;
 
 use super::Binder;
 use super::errors::place_of_name;
@@ -17,9 +17,7 @@ impl Binder<'_> {
         if let Some(of) = CatalogType::of_cast(name) {
             return Ok(Field::new("", Type::of_catalog(of)));
         }
-        if let DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) =
-            name
-        {
+        if let Some(element) = element_type(name) {
             // The number of dimensions is no part of a type.
             let element = self.type_name(element)?;
             return Ok(Field { of: element.of.innermost().clone().array(), ..element });

@@ -70,16 +70,16 @@ impl Binder<'_> {
         if !function.order.is_empty() {
             return Err(SqlError::unsupported("aggregate ORDER BY is not implemented for window functions"));
         }
-        let spec = match over {
+        let WindowSpec { window_name: _, partition_by, order_by, window_frame } = match over {
             ast::WindowType::NamedWindow(name) => self.named_window(name)?,
             ast::WindowType::WindowSpec(spec) => self.completed(spec)?,
         };
         let window = self.in_clause(Clause::WindowDefinition, |binder| {
             let key = |key| binder.expr(key).and_then(|key| binder.known(key));
-            let partition = spec.partition_by.iter().map(key).collect::<Result<_>>()?;
-            let (keys, exclusion) = Exclusion::split(&spec.order_by);
+            let partition = partition_by.iter().map(key).collect::<Result<_>>()?;
+            let (keys, exclusion) = Exclusion::split(&order_by);
             let order = binder.orders(keys)?;
-            let frame = spec.window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
+            let frame = window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
             Ok(Window { function, partition, order, frame: frame.map(|frame| Frame { exclusion, ..frame }) })
         })?;
         let all = &mut self.level().query.windows;
@@ -90,7 +90,8 @@ impl Binder<'_> {
 
     fn frame(&mut self, frame: &ast::WindowFrame, order: &[Order<Expr>]) -> Result<Frame> {
         use FrameBound::{CurrentRow, Following, Preceding};
-        let units = match frame.units {
+        let ast::WindowFrame { units: written_units, start_bound, end_bound } = frame;
+        let units = match written_units {
             WindowFrameUnits::Rows => FrameUnits::Rows,
             WindowFrameUnits::Range => FrameUnits::Range,
             WindowFrameUnits::Groups if order.is_empty() => {
@@ -100,7 +101,7 @@ impl Binder<'_> {
         };
         let mut bound = |bound: &WindowFrameBound| {
             let mut offset = |offset: &Option<Box<ast::Expr>>| {
-                offset.as_ref().map(|offset| self.frame_offset(offset, frame.units, order)).transpose()
+                offset.as_ref().map(|offset| self.frame_offset(offset, *written_units, order)).transpose()
             };
             Ok::<_, SqlError>(match bound {
                 WindowFrameBound::Preceding(written) => Preceding(offset(written)?),
@@ -108,12 +109,12 @@ impl Binder<'_> {
                 WindowFrameBound::Following(written) => Following(offset(written)?),
             })
         };
-        let (start, end) = (bound(&frame.start_bound)?, frame.end_bound.as_ref().map_or(Ok(CurrentRow), bound)?);
+        let (start, end) = (bound(start_bound)?, end_bound.as_ref().map_or(Ok(CurrentRow), bound)?);
         Err(refused(match (&start, &end) {
             (Following(None), _) => "frame start cannot be UNBOUNDED FOLLOWING",
             (_, Preceding(None)) => "frame end cannot be UNBOUNDED PRECEDING",
             (CurrentRow, Preceding(_)) => "frame starting from current row cannot have preceding rows",
-            (Following(_), CurrentRow) if frame.end_bound.is_none() => {
+            (Following(_), CurrentRow) if end_bound.is_none() => {
                 "frame starting from following row cannot end with current row"
             }
             (Following(_), Preceding(_) | CurrentRow) => "frame starting from following row cannot have preceding rows",

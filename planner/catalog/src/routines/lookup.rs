@@ -319,7 +319,7 @@ impl StatementCatalog {
         {
             return Ok(fields);
         }
-        if let Some(view) = Relations::view(self, name.schema.as_deref(), &name.name)? {
+        if let Some((view, _)) = Relations::view(self, name.schema.as_deref(), &name.name)? {
             return Ok(view.columns.into_iter().zip(view.types.into_iter().map(Type::from)).collect());
         }
         let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();

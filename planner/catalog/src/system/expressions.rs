@@ -72,7 +72,10 @@ impl<'a> Spelling<'a> {
         // An older release has kept times as they were written, and each session reads them in its own way.
         let is_fixed = |query: &Query| time_constants(query).iter().all(|(_, time)| text.contains(time));
         let query = self.bind(text, to).filter(is_fixed)?;
-        if relation_constants(&query).iter().any(|(place, _)| is_cast_to_text(text, *place)) {
+        if relation_constants(&query)
+            .iter()
+            .any(|(place, _)| parse_expression(text).is_ok_and(|tree| is_cast_to_text(&tree, *place)))
+        {
             return None;
         }
         let is_read_back = |shown: &String| {

@@ -71,7 +71,8 @@ const LENGTH_HEADER: i32 = 4;
 /// # Errors
 /// 42704 if there is no such type.
 pub(super) fn type_by_name(name: &str) -> Result<u32, SqlError> {
-    let short = name.trim().strip_prefix("pg_catalog.").unwrap_or(name.trim()).trim_matches('"');
+    let unqualified = ["pg_catalog.", "\"pg_catalog\"."].iter().find_map(|schema| name.trim().strip_prefix(schema));
+    let short = unqualified.unwrap_or(name.trim()).trim_matches('"');
     if let Some(row) = types().iter().find(|row| row.name == short && row.name != "char") {
         return Ok(row.oid);
     }

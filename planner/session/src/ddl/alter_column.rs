@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::{ObjectChange, Statement};
-use meridian_planner_syntax::statements::alter_table::{IdentityChange, NewColumn};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::statement::ObjectChange;
+use meridian_planner_syntax::statements::alter_table::IdentityChange;
+use meridian_planner_syntax::statements::backfill::backfill_update;
+use meridian_planner_syntax::statements::columns::{ColumnValue, NewColumn};
 use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_from};
 use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_planner_syntax::statements::sequences::SequenceChange;
@@ -22,13 +25,14 @@ use meridian_proto::sqlstate::{
     DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
 };
 use meridian_proto::{ColumnId, TableId};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::referring;
 use super::create_table::{relation_name, sequence_for};
 use super::{column_mut, named_column};
 use crate::session::Session;
-use crate::transaction::pending_ddl::{path, sequence_owner};
+use crate::transaction::pending_ddl::sequence_owner;
 
 impl Session {
     pub(crate) async fn add_column(
@@ -53,21 +57,25 @@ impl Session {
             let object = sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog);
             self.keep_column_sequence(object, table.id, catalog).await?;
         }
-        let has_values = column.default.as_ref().is_some_and(|text| text != "NULL")
-            || new.generated.is_some()
-            || column.domain_oid().is_some();
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
-        self.define_expressions(&mut table, catalog)?;
+        if let Some(value) = &new.value {
+            DefinitionPrinter::new(&self.planning(catalog), catalog).set_value(&mut table, name, value)?;
+        }
+        self.check_expressions(&table, catalog)?;
+        let is_null = |value: &ColumnValue| *value == ColumnValue::Default(ast::Expr::value(ast::Value::Null));
+        let has_values = !new.value.as_ref().is_none_or(is_null)
+            || new.sequence.is_some()
+            || named_column(&table, name)?.domain_oid().is_some();
         self.keep_columns(table, (None, Some(name)), catalog).await?;
         if has_values {
-            self.fill(&before, &[(name.as_str(), "DEFAULT")], cancel).await?;
+            self.fill(&before, vec![(name.clone(), None)], cancel).await?;
         }
         if new.column.not_null {
             self.set_not_null(before.id, name, true, cancel).await?;
         }
-        for spec in &new.constraints {
-            self.add_constraint(before.id, spec, cancel).await?;
+        for constraint in &new.constraints {
+            self.add_written_constraint(before.id, constraint, cancel).await?;
         }
         Ok(())
     }
@@ -96,6 +104,13 @@ impl Session {
             self.forget_constraint(other.id, &constraint.name).await?;
         }
         for object in catalog.objects().iter().filter(|object| sequence_owner(object) == Some((id, column))) {
+            Box::pin(self.detach_relation(
+                (&object.namespace, &object.name),
+                &what,
+                cascade,
+                &[Arc::new(table.clone())],
+            ))
+            .await?;
             self.keep(Command::DropObject { oid: object.oid })?;
         }
         let (mut table, catalog) = self.definition(id).await?;
@@ -153,7 +168,7 @@ impl Session {
         &mut self,
         id: TableId,
         name: &str,
-        default: Option<String>,
+        default: Option<&ast::Expr>,
     ) -> Result<(), SqlError> {
         let (mut table, catalog) = self.definition(id).await?;
         if let Some(kind) = table.generated(named_column(&table, name)?.id) {
@@ -163,9 +178,21 @@ impl Session {
                 format!("column \"{name}\" of relation \"{}\" is {kind} column", table.name),
             ));
         }
-        column_mut(&mut table, name)?.default = default;
-        self.define_expressions(&mut table, &catalog)?;
+        self.replace_default(&mut table, name, default, &catalog)?;
+        self.check_expressions(&table, &catalog)?;
         self.keep_table(table)
+    }
+
+    pub(super) fn replace_default(
+        &self,
+        table: &mut Table,
+        name: &str,
+        default: Option<&ast::Expr>,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        column_mut(table, name)?.default = None;
+        let Some(value) = default.cloned().map(ColumnValue::Default) else { return Ok(()) };
+        DefinitionPrinter::new(&self.planning(catalog), catalog).set_value(table, name, &value)
     }
 
     pub(crate) async fn add_identity(
@@ -238,20 +265,17 @@ impl Session {
         self.keep_table(table)
     }
 
-    /// Gives new columns their values in all rows. `values` are the columns' names with expressions over the old row.
+    /// Gives new columns their values in all rows. `values` are as for [`backfill_update`].
     pub(crate) async fn fill(
         &mut self,
         table: &Table,
-        values: &[(&str, &str)],
+        values: Vec<(String, Option<ast::Expr>)>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.store_columns(table.id, cancel).await?;
-        let set: Vec<_> = values.iter().map(|(name, value)| format!("{} = {value}", quote_identifier(name))).collect();
-        let text = format!("UPDATE {} SET {}", path(table), set.join(", "));
-        match meridian_planner_syntax::parse::parse(&text)?.as_slice() {
-            [change @ Statement::Change(_)] => Box::pin(self.write(change, &[], cancel)).await.map(drop),
-            _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
-        }
+        let update =
+            backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
+        Box::pin(self.write(&update, &[], cancel)).await.map(drop)
     }
 }
 

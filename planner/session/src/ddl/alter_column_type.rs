@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::name::ident;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
-use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 use meridian_proto::{ColumnId, SqlType, TableId};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
@@ -33,7 +33,7 @@ struct Retyped {
     /// The column with its new type. It has another id if its values are computed.
     new: Column,
     /// The expression for the new values; `None` if the stored ones stay.
-    value: Option<String>,
+    value: Option<ast::Expr>,
 }
 
 impl Session {
@@ -76,12 +76,11 @@ impl Session {
             (new.id, new.not_null) = (table.last_column, false);
             let name = format!("{RETYPED}{}", values.len());
             table.schema.columns.push(Column { name: name.clone(), default: None, ..new.clone() });
-            values.push((name, value.clone()));
+            values.push((name, Some(value.clone())));
         }
         if !values.is_empty() {
             self.keep_table(table.clone())?;
-            let values: Vec<_> = values.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-            self.fill(&table, &values, cancel).await?;
+            self.fill(&table, values, cancel).await?;
         }
         Ok(retyped)
     }
@@ -91,12 +90,12 @@ impl Session {
         &self,
         table: &Table,
         column: &Column,
-        value: &str,
+        value: &ast::Expr,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let (planning, (columns, _)) = (self.planning(catalog), loose_columns(table)?);
-        let value = parse_expression(value)?;
-        let planned = |to: &[&Column]| planning.value(&value, &columns, Assignment::to(Clause::Transform, to));
+
+        let planned = |to: &[&Column]| planning.value(value, &columns, Assignment::to(Clause::Transform, to));
         let Column { name, sql_type, .. } = column;
         match planned(&[]).map_or(Ok(()), |_| planned(&[column]).map(drop)) {
             Err(error) if error.sqlstate == DATATYPE_MISMATCH => {
@@ -222,7 +221,8 @@ fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatal
         // The text of a composite value depends on the session, unlike the stored one.
         let is_looser = new.modifier.is_none() && catalog.type_of(&old).record().is_none();
         let are_kept = is_wider(&old.sql_type, &new.sql_type) && (is_looser || new.modifier == old.modifier);
-        let value = change.using.clone().or_else(|| (!are_kept).then(|| quote_identifier(&old.name)));
+        let value =
+            change.using.as_deref().cloned().or_else(|| (!are_kept).then(|| ast::Expr::Identifier(ident(&old.name))));
         retyped.push(Retyped { old, new, value });
     }
     Ok(retyped)

@@ -3,12 +3,13 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
-use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
@@ -100,7 +101,7 @@ impl Session {
             },
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog).await,
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
-            TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
+            TableAction::SetDefault { column, default } => self.set_default(id, column, default.as_deref()).await,
             TableAction::TuneColumn { column } => named_column(&table, column).map(drop),
             TableAction::ViewOptions(changes) => match changes.iter().find(|change| change.value.is_some()) {
                 Some(set) => {
@@ -126,11 +127,17 @@ impl Session {
                 let sequences = own_sequences(id, self.role_of(owner, &catalog)?, &catalog);
                 sequences.into_iter().try_for_each(|command| self.keep(command))
             }
-            TableAction::AddConstraint(spec) => self.add_constraint(id, spec, cancel).await,
-            TableAction::AddIndex { spec, if_not_exists } => match self.add_constraint(id, spec, cancel).await {
-                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),
-                added => added,
-            },
+            TableAction::AddConstraint(constraint) => self.add_written_constraint(id, constraint, cancel).await,
+            TableAction::ValidateConstraint { name } => {
+                let found = table.constraints.iter().find(|constraint| constraint.name == *name);
+                found.map(drop).ok_or_else(|| no_constraint(name, &table.name))
+            }
+            TableAction::AddIndex { index, if_not_exists } => {
+                match self.add_written_constraint(id, index, cancel).await {
+                    Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),
+                    added => added,
+                }
+            }
             TableAction::DropConstraint { name, cascade, .. }
                 if table.constraints.iter().any(|of| of.name == *name) =>
             {
@@ -185,6 +192,17 @@ impl Session {
         Ok(())
     }
 
+    pub(super) async fn add_written_constraint(
+        &mut self,
+        id: TableId,
+        written: &WrittenConstraint,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        let spec = DefinitionPrinter::new(&self.planning(&catalog), &catalog).constraint(written, &table)?;
+        Box::pin(self.add_constraint(id, &spec, cancel)).await
+    }
+
     pub(crate) async fn add_constraint(
         &mut self,
         id: TableId,
@@ -193,7 +211,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (mut table, catalog) = self.definition(id).await?;
         add_constraints(&mut table, std::slice::from_ref(spec), &catalog)?;
-        self.define_expressions(&mut table, &catalog)?;
+        self.check_expressions(&table, &catalog)?;
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
         constraint.oid = self.allocate_oids(1).await?;
         let is_primary = constraint.key().is_some_and(|key| key.is_primary);
@@ -243,7 +261,9 @@ fn check_rename_schema(change: &TableChange, catalog: &StatementCatalog) -> Resu
 fn lock_mode(action: &TableAction) -> LockMode {
     match action {
         TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
-        TableAction::AddConstraint(spec) if matches!(spec.kind, SpecKind::Foreign { .. }) => {
+        TableAction::AddConstraint(WrittenConstraint::OfColumns(spec))
+            if matches!(spec.kind, SpecKind::Foreign { .. }) =>
+        {
             LockMode::ShareRowExclusive
         }
         _ => LockMode::AccessExclusive,

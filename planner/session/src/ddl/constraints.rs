@@ -8,8 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::new_objects::relation_exists;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, columns_in};
-use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
@@ -52,7 +51,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     let neighbours = neighbours.iter().filter(|other| other.namespace == table.namespace && other.id != table.id);
     let all: Vec<&Constraint> = neighbours.flat_map(|other| &other.constraints).chain(&table.constraints).collect();
     let taken: BTreeSet<&str> = all.iter().map(|constraint| constraint.name.as_str()).collect();
-    let mut columns = ids(table, &spec.columns)?;
+    let columns = ids(table, &spec.columns)?;
     if matches!(spec.kind, SpecKind::Key(_) | SpecKind::Index(_)) {
         check_sortable(table, &columns)?;
     }
@@ -77,14 +76,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
                 },
             )
         }
-        SpecKind::Check(condition) => {
-            columns = columns_in(&parse_expression(condition)?)
-                .iter()
-                .filter_map(|name| table.schema.position(name))
-                .map(|position| table.schema.columns[position].id)
-                .collect();
-            (ConstraintKind::Check(condition.clone()), "check")
-        }
+        SpecKind::Check(condition) => (ConstraintKind::Check(condition.clone()), "check"),
         SpecKind::Index(definition) => (ConstraintKind::Index(definition.clone()), "idx"),
         SpecKind::Foreign { table: other, columns: named, on_delete, on_update, timing, is_full, set_on_delete } => {
             let (id, referred) = referred(table, other, named, catalog)?;

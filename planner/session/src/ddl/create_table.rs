@@ -8,6 +8,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::unqualify_columns;
@@ -90,8 +91,7 @@ impl Session {
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
             return self.skip_if(create.if_not_exists, taken).map(|()| None);
         }
-        let (mut table, sequences) = defined(create, namespace, &catalog)?;
-        self.define_expressions(&mut table, &catalog)?;
+        let (table, sequences) = self.whole_definition(create, namespace, &catalog)?;
         let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
             match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {
@@ -111,6 +111,26 @@ impl Session {
             self.keep_new_object(owned_by(sequence, id), &catalog).await?;
         }
         Ok(Some(name))
+    }
+
+    /// Like [`defined`], with all expressions and constraints.
+    pub(super) fn whole_definition(
+        &self,
+        create: &CreateTable,
+        namespace: String,
+        catalog: &StatementCatalog,
+    ) -> Result<(Table, Vec<Object>), SqlError> {
+        let (mut table, sequences, copied) = defined(create, namespace, catalog)?;
+        let planning = self.planning(catalog);
+        let printer = DefinitionPrinter::new(&planning, catalog);
+        for (column, value) in &create.values {
+            printer.set_value(&mut table, column, value)?;
+        }
+        let written = create.constraints.iter().map(|constraint| printer.constraint(constraint, &table));
+        let specs = written.chain(copied.into_iter().map(Ok)).collect::<Result<Vec<_>, _>>()?;
+        add_constraints(&mut table, &specs, catalog)?;
+        self.check_expressions(&table, catalog)?;
+        Ok((table, sequences))
     }
 
     pub(crate) async fn create_private(
@@ -148,12 +168,12 @@ impl Session {
     }
 }
 
-/// The table that a statement defines, and the sequences of its columns.
+/// A table with the columns of a statement, their sequences, and the constraints that LIKE copies.
 pub(crate) fn defined(
     create: &CreateTable,
     namespace: String,
     catalog: &StatementCatalog,
-) -> Result<(Table, Vec<Object>), SqlError> {
+) -> Result<(Table, Vec<Object>, Vec<ConstraintSpec>), SqlError> {
     let mut table = Table {
         id: TableId(0),
         database: catalog.view.current_database(),
@@ -169,7 +189,7 @@ pub(crate) fn defined(
         constraints: Vec::new(),
         generated: Vec::new(),
     };
-    let (mut sequences, mut specs) = (Vec::new(), create.constraints.clone());
+    let (mut sequences, mut specs) = (Vec::new(), Vec::new());
     if let Some(like) = &create.like {
         copy_like(like, &mut table, &mut sequences, &mut specs, catalog)?;
     }
@@ -188,8 +208,7 @@ pub(crate) fn defined(
         table.schema.columns.push(column);
     }
     table.last_column = ColumnId(table.schema.columns.len() as u16);
-    add_constraints(&mut table, &specs, catalog)?;
-    Ok((table, sequences))
+    Ok((table, sequences, specs))
 }
 
 fn copy_like(

@@ -1,26 +1,21 @@
-//! Keeps the meaning of stored SQL: that of views while their tables change, and that of the constants in a table's
-//! expressions.
+//! Keeps the meaning of stored views while their tables change.
 
 use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
-use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
 use meridian_planner_binder::tree::{Node, Query, Source};
 use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statements::domains::types_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{Object, ObjectKind, View};
 
 use super::dependents::{is_relation, views_of};
@@ -34,20 +29,6 @@ pub(crate) struct Reader {
 }
 
 impl Session {
-    /// The text to store for a new view. `written` finds the same relations under any search path.
-    pub(crate) fn text_of_view(&self, written: &str, catalog: &StatementCatalog) -> Result<String, SqlError> {
-        let planning = self.planning(catalog);
-        let bind = |text: &str| planning.bind(parse_query_text(text)?.as_ref());
-        let qualified = |(place, text): (_, String)| {
-            let name = Name::parse(&text).ok().filter(|name| name.schema.is_none())?;
-            Some((place, path(catalog.namespace_of(&name)?, &name.name)))
-        };
-        let names: Vec<_> = relation_constants(&bind(written)?).into_iter().filter_map(qualified).collect();
-        let written = replace_literals(written, &names)?;
-        let printed = self.planning(&within_view(catalog)).printed(&bind(&written)?, None);
-        printed.map_or_else(|| planning.query_with_fixed_times(&written), Ok)
-    }
-
     /// The text of a view with `to` in the literals that name a relation, as that of `nextval('s')` does.
     pub(crate) fn with_constants_redirected(
         &self,
@@ -161,46 +142,6 @@ impl Session {
         let catalog = self.current_catalog();
         let is_broken = |reader: &Reader| self.bound_view(&reader.view.query, &catalog).is_none();
         readers.into_iter().filter(is_broken).map(|reader| reader.object).collect()
-    }
-
-    /// Prepares and checks the new defaults, checks, keys and generated columns of a table. Those that `catalog` has
-    /// stay as they are: an older release's `DEFAULT 'now'` must not stop at the time of an unrelated change.
-    pub(crate) fn define_expressions(&self, table: &mut Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        self.qualify_expressions(table, catalog);
-        self.check_expressions(table, catalog)?;
-        let (planning, rows, before) = (self.planning(catalog), table.clone(), catalog.table(table.id));
-        let fix = |text: &mut String, to: Assignment<'_>| {
-            planning
-                .value_with_fixed_times(&self.with_relation_paths(text, &rows, catalog)?, &rows, to)
-                .map(|fixed| *text = fixed)
-        };
-        for (column, typed) in table.schema.columns.iter_mut().zip(&rows.schema.columns) {
-            let old = before.as_ref().and_then(|before| before.schema.column(column.id)?.default.as_ref());
-            if let Some(text) = column.default.as_mut().filter(|text| Some(&**text) != old) {
-                fix(text, Assignment::to(Clause::Default, &[typed]))?;
-            }
-        }
-        for constraint in &mut table.constraints {
-            let is_new = before.as_ref().is_none_or(|before| !before.constraints.contains(constraint));
-            match &mut constraint.kind {
-                ConstraintKind::Check(text) if is_new => fix(text, Assignment::to(Clause::Check, &[]))?,
-                ConstraintKind::Key(key) if is_new => {
-                    for text in key.parts.iter_mut().chain(&mut key.condition) {
-                        fix(text, Assignment::to(Clause::IndexExpression, &[]))?;
-                    }
-                }
-                _ => {}
-            }
-        }
-        for generated in &mut table.generated {
-            let is_new = before.as_ref().is_none_or(|before| before.generated(generated.column).is_none());
-            let column = rows.schema.column(generated.column).filter(|_| is_new);
-            if let (Some(column), GeneratedKind::Stored(text)) = (column, &mut generated.kind) {
-                fix(text, Assignment::to(Clause::Generation, &[column]))?;
-            }
-        }
-        unqualify_columns(table);
-        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::relation_names::{map_relations, relations_in};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -121,6 +121,7 @@ impl Session {
                     ObjectKind::View(_) => {
                         let mut views = views_of(&catalog, &object.namespace, &object.name);
                         views.retain(|view| !objects.contains(view));
+                        Box::pin(self.detach_relation((&object.namespace, &object.name), &what, cascade, &[])).await?;
                         self.remove_views(views, &what, cascade, cancel).await?;
                     }
                     ObjectKind::Schema => {
@@ -247,12 +248,7 @@ pub(crate) fn views_of(catalog: &StatementCatalog, namespace: &str, name: &str) 
 
 fn reads(object: &Object, namespace: &str, name: &str) -> bool {
     let ObjectKind::View(view) = &object.kind else { return false };
-    let mut is_read = false;
-    let visited = map_relations(&view.query, &mut |read| {
-        is_read |= is_relation(read, namespace, name);
-        None
-    });
-    visited.is_ok() && is_read
+    relations_in(&view.query).is_ok_and(|names| names.iter().any(|read| is_relation(read, namespace, name)))
 }
 
 pub(crate) fn is_relation(read: &Name, namespace: &str, name: &str) -> bool {

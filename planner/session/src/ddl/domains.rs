@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
 
 use meridian_planner_syntax::statement::CreateTable;
 use meridian_planner_syntax::statements::alter_table::TableAction;
-use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, renamed};
+use meridian_planner_syntax::statements::constraints::{SpecKind, WrittenConstraint, renamed};
 use meridian_planner_syntax::statements::domains::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
@@ -32,9 +33,9 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<Domain, SqlError> {
         let plain = CreateTable { table: name.clone(), constraints: Vec::new(), ..column.clone() };
-        let (mut table, _) = defined(&plain, catalog.namespace_for_new(name)?, catalog)?;
+        let (mut table, _) = self.whole_definition(&plain, catalog.namespace_for_new(name)?, catalog)?;
         for spec in &column.constraints {
-            self.add_check(&mut table, spec).await?;
+            self.add_check(&mut table, spec, catalog).await?;
         }
         self.domain_of(table, catalog)
     }
@@ -49,9 +50,12 @@ impl Session {
         let (ObjectKind::Domain(before), [action]) = (&object.kind, actions) else { return Ok(()) };
         let mut table = table_of_domain(object, before, catalog)?;
         match action {
-            TableAction::SetDefault { default, .. } => table.schema.columns[0].default.clone_from(default),
+            TableAction::SetDefault { default, .. } => {
+                self.replace_default(&mut table, Domain::VALUE, default.as_deref(), catalog)?
+            }
+            TableAction::ValidateConstraint { name } => return place_of(&table, name).map(drop),
             TableAction::SetNotNull { not_null, .. } => table.schema.columns[0].not_null = *not_null,
-            TableAction::AddConstraint(spec) => self.add_check(&mut table, spec).await?,
+            TableAction::AddConstraint(spec) => self.add_check(&mut table, spec, catalog).await?,
             TableAction::DropConstraint { name, if_exists, .. } => match place_of(&table, name) {
                 Ok(place) => drop(table.constraints.remove(place)),
                 Err(missing) => return self.skip_if(*if_exists, missing),
@@ -71,7 +75,13 @@ impl Session {
         self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(after)), ..object.clone() })
     }
 
-    async fn add_check(&mut self, table: &mut Table, spec: &ConstraintSpec) -> Result<(), SqlError> {
+    async fn add_check(
+        &mut self,
+        table: &mut Table,
+        written: &WrittenConstraint,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let spec = DefinitionPrinter::new(&self.planning(catalog), catalog).constraint(written, table)?;
         let SpecKind::Check(condition) = &spec.kind else { return Ok(()) };
         let taken = table.constraints.iter().map(|check| check.name.as_str()).collect();
         let name = spec.name.clone().unwrap_or_else(|| default_name(table, &[], "check", &taken));
@@ -83,7 +93,7 @@ impl Session {
 
     /// The domain that a table with one column stands for, if its expressions are valid.
     fn domain_of(&self, mut table: Table, catalog: &StatementCatalog) -> Result<Domain, SqlError> {
-        self.define_expressions(&mut table, catalog)?;
+        self.check_expressions(&table, catalog)?;
         let domains = catalog.domains();
         for text in texts_of(&table) {
             // Routines check their variables without a plan, which could not call a routine.
@@ -182,7 +192,7 @@ impl Session {
 /// The table with one column that stands for a domain.
 pub(super) fn table_of_domain(object: &Object, domain: &Domain, catalog: &StatementCatalog) -> Result<Table, SqlError> {
     let empty = CreateTable { table: Name { schema: None, name: object.name.clone() }, ..CreateTable::default() };
-    let (mut table, _) = defined(&empty, object.namespace.clone(), catalog)?;
+    let (mut table, ..) = defined(&empty, object.namespace.clone(), catalog)?;
     (table.schema.columns, table.constraints) = (vec![domain.value.clone()], domain.checks.clone());
     Ok(table)
 }

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::relation_names::with_column_names;
 use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -40,8 +39,12 @@ impl Session {
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
             return self.skip_if(create.if_not_exists, taken).map(|()| done(CREATE));
         }
-        let kind =
-            NewObject::View { query: with_column_names(create), columns: Vec::new(), options: ViewOptions::default() };
+        // A dump shows only the query, so the query must give the names of the columns.
+        let query = match create.columns.as_slice() {
+            [] => Arc::clone(&create.query),
+            names => Arc::new(with_column_names(&create.query, names)?),
+        };
+        let kind = NewObject::View { query, columns: Vec::new(), options: ViewOptions::default() };
         let view = CreateObject { name: create.table.clone(), kind, replaces: false, if_not_exists: false };
         let mut query = self.new_object(&view, &catalog).await?;
         if workspace_of(&query.namespace).is_some() {
@@ -109,15 +112,6 @@ impl Session {
 pub(super) fn plain_materialized(name: &Name, catalog: &StatementCatalog) -> Result<Option<Arc<Table>>, SqlError> {
     let table = catalog.resolve(name).filter(|table| catalog.query_of(table.id).is_some());
     table.map(|table| catalog.check_table_owner(&table).map(|()| table)).transpose()
-}
-
-/// A dump shows only the query, so the query must give the names of the columns.
-fn with_column_names(create: &CreateTableAs) -> String {
-    if create.columns.is_empty() {
-        return sql_text(create.query.as_ref());
-    }
-    let names: Vec<_> = create.columns.iter().map(|name| quote_identifier(name)).collect();
-    format!("SELECT * FROM ({}) AS named ({})", sql_text(create.query.as_ref()), names.join(", "))
 }
 
 fn view_in(object: &mut Object) -> Result<&mut View, SqlError> {

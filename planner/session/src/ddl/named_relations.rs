@@ -11,7 +11,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::{is_cast_to_text, replace_literals};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{Domain, Object, ObjectKind};
@@ -26,28 +26,6 @@ use crate::session::Session;
 type RelationPath<'a> = (&'a str, &'a str);
 
 impl Session {
-    /// A new expression of a table, with a schema in each literal that names a relation.
-    pub(super) fn with_relation_paths(
-        &self,
-        text: &str,
-        table: &Table,
-        catalog: &StatementCatalog,
-    ) -> Result<String, SqlError> {
-        let path = |(place, name): (Place, Name)| {
-            // The catalog lacks a new table, and the sequences that its serial columns name.
-            let is_new = || {
-                let mut named = texts_of(table).flat_map(|text| self.named_relations(text, table, catalog));
-                name.name == table.name
-                    || named
-                        .any(|(_, other)| other.name == name.name && other.schema.as_ref() == Some(&table.namespace))
-            };
-            let namespace = catalog.namespace_of(&name).or_else(|| is_new().then_some(table.namespace.as_str()))?;
-            Some((place, qualified(namespace, &name.name)))
-        };
-        let bare = self.named_relations(text, table, catalog).into_iter().filter(|(_, name)| name.schema.is_none());
-        replace_literals(text, &bare.filter_map(path).collect::<Vec<_>>())
-    }
-
     /// Makes tables and domains name a relation by the path `to`. `catalog` has the relation under its old name.
     pub(super) async fn follow_relation(
         &mut self,
@@ -108,7 +86,7 @@ impl Session {
         Ok(())
     }
 
-    /// Like [`Self::detach_relation`], and also for the views that use a sequence.
+    /// Like [`Self::detach_relation`], and also for the domains and views that use a sequence.
     pub(super) async fn detach_sequence(
         &mut self,
         sequence: &Object,
@@ -118,6 +96,18 @@ impl Session {
     ) -> Result<(), SqlError> {
         self.detach_relation((&sequence.namespace, &sequence.name), what, cascade, &[]).await?;
         let catalog = self.current_catalog();
+        for object in catalog.objects() {
+            if let ObjectKind::Domain(domain) = &object.kind
+                && self.names_relation(
+                    &table_of_domain(&object, domain, &catalog)?,
+                    (&sequence.namespace, &sequence.name),
+                    &catalog,
+                )
+            {
+                self.cascade_to(cascade, what, &format!("type {}", object.name))?;
+                self.remove_objects(&[object], true, cancel).await?;
+            }
+        }
         let is_sequence =
             |text: &str| Name::parse(text).is_ok_and(|name| is_relation(&name, &sequence.namespace, &sequence.name));
         let mut views = catalog.objects();
@@ -172,8 +162,9 @@ impl Session {
 
     fn named_relations(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Vec<(Place, Name)> {
         let to = Assignment::to(Clause::Argument, &[]);
-        let query = uninterrupted(|| self.planning(&catalog.unchecked()).bind_value(text, table, to).ok());
-        let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(text, *place));
+        let Ok(tree) = parse_expression(text) else { return Vec::new() };
+        let query = uninterrupted(|| self.planning(&catalog.unchecked()).bind_value(&tree, table, to).ok());
+        let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(&tree, *place));
         constants.filter_map(|(place, name)| Some((place, Name::parse(&name).ok()?))).collect()
     }
 }

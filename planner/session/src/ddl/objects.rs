@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::relation::Relation;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
-use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::relation_names::visit_named_relations;
 use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
-use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
@@ -25,14 +24,15 @@ use meridian_proto::sqlstate::{
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::composites::new_attributes;
 use super::constraints::find_index;
 use super::create_table::relation_name;
+use super::definitions::within_view;
 use super::dependents::check_no_cycle;
 use super::{done, named_column};
-use crate::routines::qualify_calls;
 use crate::session::Session;
 
 impl Session {
@@ -85,18 +85,15 @@ impl Session {
                 return Ok(Object::new(name.name.clone(), name.name, ObjectKind::Schema));
             }
             NewObject::View { query, columns, options } => {
-                let mut query = map_relations(query, &mut |read| {
-                    let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
-                    // A view of a temporary table ends with it.
-                    if workspace_of(namespace).is_some() {
+                let view = self.view(query, columns, storable_options(options.clone(), catalog)?, catalog).await?;
+                // A view of a temporary table ends with it.
+                visit_named_relations(&mut ast::Query::clone(query), &mut |read, _| {
+                    if catalog.namespace_of(read).and_then(workspace_of).is_some() {
                         name.schema = Some(TEMPORARY.to_owned());
                     }
-                    (read.schema.as_deref() != Some(namespace))
-                        .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
+                    Ok(())
                 })?;
-                qualify_calls(catalog, &mut query);
-                let view = self.view(&query, columns, storable_options(options.clone(), catalog)?).await?;
-                ObjectKind::View(View { query: self.text_of_view(&query, catalog)?, ..view })
+                ObjectKind::View(view)
             }
             NewObject::Sequence { sequence, owner } => {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
@@ -141,9 +138,14 @@ impl Session {
     }
 
     /// The definition of a view. Its query is planned once to find errors, and again whenever the view is read.
-    async fn view(&mut self, query: &str, names: &[String], options: ViewOptions) -> Result<View, SqlError> {
-        let tree = parse_query_text(query)?;
-        let (parameters, found) = self.describe_query(&tree, &[]).await?;
+    async fn view(
+        &mut self,
+        query: &ast::Query,
+        names: &[String],
+        options: ViewOptions,
+        catalog: &StatementCatalog,
+    ) -> Result<View, SqlError> {
+        let (parameters, found) = self.describe_query(query, &[]).await?;
         if !parameters.is_empty() {
             return Err(SqlError::new(UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
@@ -158,7 +160,9 @@ impl Session {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
-        Ok(View { query: query.to_owned(), columns, types, continuous: None, materialized: None, options })
+        let query = DefinitionPrinter::new(&self.planning(catalog), catalog)
+            .view(query, &self.planning(&within_view(catalog)))?;
+        Ok(View { query, columns, types, continuous: None, materialized: None, options })
     }
 
     pub(crate) async fn drop_tables(

@@ -24,18 +24,6 @@ use crate::ddl::composites::all_texts;
 use crate::session::Session;
 
 impl Session {
-    pub(crate) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        for text in all_texts(table) {
-            qualify_calls(catalog, text);
-            *text = catalog.with_type_paths(text);
-        }
-        for constraint in &mut table.constraints {
-            if let ConstraintKind::Index(text) = &mut constraint.kind {
-                qualify_calls(catalog, text);
-            }
-        }
-    }
-
     /// Drops what calls a routine, or refuses.
     pub(crate) async fn detach_routine(
         &mut self,

@@ -11,6 +11,7 @@ use meridian_planner_binder::tree::Query;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
@@ -82,7 +83,7 @@ impl Session {
     /// `None` if an expression of a table is not valid in this catalog.
     pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Query> {
         let to = Assignment::to(Clause::Argument, &[]);
-        uninterrupted(|| self.planning(&within_view(catalog)).bind_value(text, table, to).ok())
+        uninterrupted(|| self.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok())
     }
 }
 

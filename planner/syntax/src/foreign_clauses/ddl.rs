@@ -1,4 +1,4 @@
-//! Foreign clauses in the definitions of tables, constraints, indexes, views and schemas.
+//! Foreign clauses in the definitions of tables, constraints, indexes and schemas.
 
 use std::ops::ControlFlow;
 
@@ -6,7 +6,9 @@ use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::TokenWithSpan;
 
+use super::expressions::type_name;
 use super::rejection::{ClauseCheck, reject};
+use crate::ignored_clauses::ignore;
 use crate::keywords::keyword;
 
 pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) -> ClauseCheck {
@@ -16,29 +18,10 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
         ast::Statement::CreateTable(table) => create_table(table),
         ast::Statement::AlterTable(alter) => alter_table(alter),
         ast::Statement::CreateIndex(index) => {
-            // The options tune or describe the index, or say how to build it. None changes a result.
-            let ast::CreateIndex {
-                name: _,
-                table_name: _,
-                using: _,
-                columns: _,
-                unique: _,
-                concurrently: _,
-                r#async: _,
-                if_not_exists: _,
-                include: _,
-                nulls_distinct: _,
-                with: _,
-                predicate: _,
-                index_options: _,
-                alter_options: _,
-            } = index;
+            create_index(index);
             reject(&[(modifiers(Keyword::INDEX).any(|word| word != Keyword::UNIQUE), "this modifier of CREATE INDEX")])
         }
-        ast::Statement::CreateView(view) => {
-            reject(&[(modifiers(Keyword::VIEW).any(|word| word == Keyword::VOLATILE), "CREATE VOLATILE VIEW")])?;
-            create_view(view)
-        }
+
         ast::Statement::CreateSchema {
             schema_name: _,
             or_replace,
@@ -59,7 +42,6 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
 }
 
 fn create_table(table: &ast::CreateTable) -> ClauseCheck {
-    // Each table is STRICT and WITHOUT ROWID. Sort keys, distribution keys and buckets only advise on the layout.
     let ast::CreateTable {
         or_replace: _,
         temporary: _,
@@ -81,7 +63,7 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
         file_format: None,
         location: None,
         query: _,
-        without_rowid: _,
+        without_rowid,
         like: _,
         clone: _,
         version: None,
@@ -89,14 +71,14 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
         on_commit: _,
         on_cluster,
         primary_key: None,
-        order_by: _,
+        order_by,
         partition_by: _,
         cluster_by: None,
-        clustered_by: _,
+        clustered_by,
         inherits: _,
         partition_of: _,
         for_values: _,
-        strict: _,
+        strict,
         copy_grants: false,
         enable_schema_evolution: None,
         change_tracking: None,
@@ -118,9 +100,9 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
         refresh_mode: None,
         initialize: None,
         require_user: false,
-        diststyle: _,
-        distkey: _,
-        sortkey: _,
+        diststyle,
+        distkey,
+        sortkey,
         backup,
         multiset: None,
         fallback: None,
@@ -131,6 +113,12 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
     };
     columns.iter().try_for_each(column)?;
     constraints.iter().try_for_each(constraint)?;
+    ignore(&[
+        (*strict, "STRICT"),
+        (*without_rowid, "WITHOUT ROWID"),
+        (order_by.is_some() || sortkey.is_some(), "a sort key of a table"),
+        (clustered_by.is_some() || diststyle.is_some() || distkey.is_some(), "a distribution of a table"),
+    ]);
     reject(&[
         (*hive_distribution != ast::HiveDistributionStyle::NONE, "PARTITIONED BY"),
         (hive_formats.is_some(), "a file format or location of a table"),
@@ -154,7 +142,14 @@ fn alter_table(alter: &ast::AlterTable) -> ClauseCheck {
                 column(column_def)?;
             }
             // Existing rows are checked in spite of NOT VALID.
-            ast::AlterTableOperation::AddConstraint { constraint: added, not_valid: _ } => constraint(added)?,
+            ast::AlterTableOperation::AddConstraint { constraint: added, not_valid } => {
+                ignore(&[(*not_valid, "NOT VALID")]);
+                constraint(added)?;
+            }
+            ast::AlterTableOperation::AlterColumn {
+                column_name: _,
+                op: ast::AlterColumnOperation::SetDataType { data_type, using: _, had_set: _ },
+            } => type_name(data_type)?,
             _ => {}
         }
     }
@@ -165,45 +160,56 @@ fn alter_table(alter: &ast::AlterTable) -> ClauseCheck {
     ])
 }
 
-fn create_view(view: &ast::CreateView) -> ClauseCheck {
-    // An existing view is an error in spite of OR ALTER. A replaced view keeps its grants, and no view stores rows.
-    let ast::CreateView {
-        or_alter: _,
-        or_replace: _,
-        materialized: _,
-        secure,
-        name: _,
-        name_before_not_exists: _,
+fn create_index(index: &ast::CreateIndex) {
+    // Segments get their indexes in the background, also without CONCURRENTLY.
+    let ast::CreateIndex {
+        name,
+        table_name: _,
+        using,
         columns,
-        query: _,
-        options: _,
-        cluster_by: _,
-        comment,
-        with_no_schema_binding,
+        unique,
+        concurrently: _,
+        r#async,
         if_not_exists: _,
-        temporary: _,
-        copy_grants: _,
-        to,
-        params,
-    } = view;
-    // The algorithm changes no result.
-    if let Some(ast::CreateViewParams { algorithm: _, definer, security }) = params {
-        let is_invoker = *security == Some(ast::CreateViewSecurity::Invoker);
-        reject(&[(definer.is_some(), "DEFINER"), (is_invoker, "SQL SECURITY INVOKER")])?;
+        include,
+        nulls_distinct: _,
+        with,
+        predicate: _,
+        index_options,
+        alter_options,
+    } = index;
+    if *unique {
+        key_index(columns, include, using.as_ref().is_some_and(|method| *method != ast::IndexType::BTree));
     }
-    for ast::ViewColumnDef { name: _, data_type, options } in columns {
-        reject(&[(data_type.is_some() || options.is_some(), "a type or option of a view's column")])?;
+    let has_operator = |part: &ast::IndexColumn| matches!(part.column.options.sort, Some(ast::OrderBySort::Using(_)));
+    ignore(&[
+        (name.as_ref().is_some_and(|name| name.0.len() > 1), "the schema in the name of an index"),
+        (*r#async, "ASYNC"),
+        (!with.is_empty(), "a storage parameter"),
+        (
+            !index_options.is_empty() || !alter_options.is_empty() || columns.iter().any(has_operator),
+            "an option of an index",
+        ),
+    ]);
+}
+
+/// The catalog keeps only the values of a key. Nothing else about its index changes a result.
+fn key_index(parts: &[ast::IndexColumn], include: &[ast::Ident], has_options: bool) {
+    ignore(&[(!include.is_empty(), "INCLUDE in a unique index"), (has_options, "an option of an index")]);
+    for ast::IndexColumn { column: ast::OrderByExpr { expr: _, options, with_fill: _ }, operator_class } in parts {
+        let ast::OrderByOptions { sort, nulls_first } = options;
+        ignore(&[
+            (*sort == Some(ast::OrderBySort::Desc) || *nulls_first == Some(true), "the order of a unique index"),
+            (operator_class.is_some(), "the operator class of a unique index"),
+        ]);
     }
-    reject(&[
-        (*secure, "CREATE SECURE VIEW"),
-        (comment.is_some(), "COMMENT in CREATE VIEW"),
-        (*with_no_schema_binding, "WITH NO SCHEMA BINDING"),
-        (to.is_some(), "TO in CREATE VIEW"),
-    ])
 }
 
 fn column(column: &ast::ColumnDef) -> ClauseCheck {
-    let ast::ColumnDef { name: _, data_type: _, options } = column;
+    let ast::ColumnDef { name: _, data_type, options } = column;
+    type_name(data_type)?;
+    let has = |wanted: ast::ColumnOption| options.iter().any(|written| written.option == wanted);
+    ignore(&[(has(ast::ColumnOption::Null) && has(ast::ColumnOption::NotNull), "NULL beside NOT NULL")]);
     let (mut default, mut generation) = (None, None);
     for ast::ColumnOptionDef { name: _, option } in options {
         match option {
@@ -227,7 +233,6 @@ fn column(column: &ast::ColumnDef) -> ClauseCheck {
     ControlFlow::Continue(())
 }
 
-/// The name, method, options and included columns of a key's index change no result. No table inherits a check.
 fn constraint(constraint: &ast::TableConstraint) -> ClauseCheck {
     match constraint {
         ast::TableConstraint::PrimaryKey(key) => primary_key(key),
@@ -239,37 +244,32 @@ fn constraint(constraint: &ast::TableConstraint) -> ClauseCheck {
 }
 
 fn primary_key(key: &ast::PrimaryKeyConstraint) -> ClauseCheck {
-    let ast::PrimaryKeyConstraint {
-        name: _,
-        index_name: _,
-        index_type: _,
-        columns: _,
-        include: _,
-        index_options: _,
-        characteristics,
-    } = key;
+    let ast::PrimaryKeyConstraint { name: _, index_name, index_type, columns, include, index_options, characteristics } =
+        key;
+    key_index(columns, include, index_name.is_some() || index_type.is_some() || !index_options.is_empty());
     characteristics.iter().try_for_each(enforcement)
 }
 
 fn unique_key(key: &ast::UniqueConstraint) -> ClauseCheck {
     let ast::UniqueConstraint {
         name: _,
-        index_name: _,
-        index_type_display: _,
-        index_type: _,
-        columns: _,
-        include: _,
-        index_options: _,
+        index_name,
+        index_type,
+        columns,
+        include,
+        index_options,
         characteristics,
+        index_type_display: _,
         nulls_distinct: _,
     } = key;
+    key_index(columns, include, index_name.is_some() || index_type.is_some() || !index_options.is_empty());
     characteristics.iter().try_for_each(enforcement)
 }
 
 fn foreign_key(key: &ast::ForeignKeyConstraint) -> ClauseCheck {
     let ast::ForeignKeyConstraint {
         name: _,
-        index_name: _,
+        index_name,
         columns: _,
         foreign_table: _,
         referred_columns: _,
@@ -278,9 +278,11 @@ fn foreign_key(key: &ast::ForeignKeyConstraint) -> ClauseCheck {
         match_kind: _,
         characteristics,
     } = key;
+    ignore(&[(index_name.is_some(), "an option of an index")]);
     characteristics.iter().try_for_each(enforcement)
 }
 
+/// No table inherits a check.
 fn check(check: &ast::CheckConstraint) -> ClauseCheck {
     let ast::CheckConstraint { name: _, expr: _, no_inherit: _, enforced } = check;
     reject(&[(*enforced == Some(false), "NOT ENFORCED")])

@@ -4,15 +4,16 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast;
 
-use super::queries::select_item;
+use super::queries::{joins, select_item};
 use super::rejection::{ClauseCheck, reject};
+use crate::ignored_clauses::ignore;
 
 pub(super) fn insert(insert: &ast::Insert) -> ClauseCheck {
     let ast::Insert {
         insert_token: _,
         optimizer_hints: _,
         or,
-        ignore,
+        ignore: skips_conflicts,
         into: _,
         table: _,
         table_alias: _,
@@ -38,13 +39,14 @@ pub(super) fn insert(insert: &ast::Insert) -> ClauseCheck {
     } = insert;
     // A conflict aborts the statement and its transaction in any case.
     let aborts = matches!(or, None | Some(ast::SqliteOnConflict::Abort | ast::SqliteOnConflict::Rollback));
+    ignore(&[(or.is_some(), "OR ABORT or OR ROLLBACK")]);
     let has_several_tables = multi_table_insert_type.is_some()
         || !multi_table_into_clauses.is_empty()
         || !multi_table_when_clauses.is_empty()
         || multi_table_else_clause.is_some();
     returning.iter().flatten().try_for_each(select_item)?;
     reject(&[
-        (!aborts || *ignore || *replace_into, "a conflict clause other than ON CONFLICT"),
+        (!aborts || *skips_conflicts || *replace_into, "a conflict clause other than ON CONFLICT"),
         (*overwrite, "INSERT OVERWRITE"),
         (!assignments.is_empty(), "INSERT ... SET"),
         (partitioned.is_some() || !after_columns.is_empty(), "PARTITION in INSERT"),
@@ -63,7 +65,7 @@ pub(super) fn update(update: &ast::Update) -> ClauseCheck {
         optimizer_hints: _,
         table,
         assignments: _,
-        from: _,
+        from,
         selection: _,
         returning,
         output,
@@ -72,6 +74,9 @@ pub(super) fn update(update: &ast::Update) -> ClauseCheck {
         limit,
     } = update;
     target(&table.relation)?;
+    if let Some(ast::UpdateTableFromKind::AfterSet(from)) = from {
+        from.iter().for_each(joins);
+    }
     returning.iter().flatten().try_for_each(select_item)?;
     reject(&[
         (output.is_some(), "OUTPUT"),
@@ -86,7 +91,7 @@ pub(super) fn delete(delete: &ast::Delete) -> ClauseCheck {
         optimizer_hints: _,
         tables,
         from,
-        using: _,
+        using,
         selection: _,
         returning,
         output,
@@ -94,6 +99,7 @@ pub(super) fn delete(delete: &ast::Delete) -> ClauseCheck {
         limit,
     } = delete;
     let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
+    using.iter().flatten().for_each(joins);
     from.iter().try_for_each(|table| target(&table.relation))?;
     returning.iter().flatten().try_for_each(select_item)?;
     reject(&[
@@ -111,8 +117,9 @@ pub(super) fn merge(merge: &ast::Merge) -> ClauseCheck {
 
 pub(super) fn truncate(truncate: &ast::Truncate) -> ClauseCheck {
     // A missing table is an error in spite of IF EXISTS, which loses nothing.
-    let ast::Truncate { table_names: _, partitions, table: _, if_exists: _, identity: _, cascade: _, on_cluster } =
+    let ast::Truncate { table_names: _, partitions, table: _, if_exists, identity: _, cascade: _, on_cluster } =
         truncate;
+    ignore(&[(*if_exists, "IF EXISTS in TRUNCATE")]);
     reject(&[(partitions.is_some(), "PARTITION in TRUNCATE"), (on_cluster.is_some(), "ON CLUSTER")])
 }
 

@@ -1,10 +1,11 @@
-//! Foreign clauses of queries, of the items of FROM, and of calls.
+//! Foreign clauses of queries and of the items of FROM.
 
 use std::ops::ControlFlow;
 
 use sqlparser::ast;
 
 use super::rejection::{ClauseCheck, reject};
+use crate::ignored_clauses::ignore;
 use crate::spellings::is_only;
 
 pub(super) fn query(query: &ast::Query) -> ClauseCheck {
@@ -44,7 +45,7 @@ pub(super) fn query(query: &ast::Query) -> ClauseCheck {
 }
 
 pub(super) fn select(select: &ast::Select) -> ClauseCheck {
-    // Optimizer hints and DISTRIBUTE BY only say how and where rows are computed.
+    // Optimizer hints are comments.
     let ast::Select {
         select_token: _,
         optimizer_hints: _,
@@ -55,14 +56,14 @@ pub(super) fn select(select: &ast::Select) -> ClauseCheck {
         projection,
         exclude,
         into: _,
-        from: _,
+        from,
         lateral_views,
         prewhere,
         selection: _,
         connect_by,
         group_by: _,
         cluster_by,
-        distribute_by: _,
+        distribute_by,
         sort_by,
         having: _,
         named_window: _,
@@ -72,6 +73,8 @@ pub(super) fn select(select: &ast::Select) -> ClauseCheck {
         flavor: _,
     } = select;
     projection.iter().try_for_each(select_item)?;
+    from.iter().for_each(joins);
+    ignore(&[(!distribute_by.is_empty(), "DISTRIBUTE BY")]);
     reject(&[
         (select_modifiers.is_some() || value_table_mode.is_some(), "a modifier of SELECT"),
         (top.is_some(), "TOP"),
@@ -82,6 +85,13 @@ pub(super) fn select(select: &ast::Select) -> ClauseCheck {
         (!cluster_by.is_empty(), "CLUSTER BY"),
         (!sort_by.is_empty(), "SORT BY"),
     ])
+}
+
+pub(super) fn joins(joined: &ast::TableWithJoins) {
+    let ast::TableWithJoins { relation: _, joins } = joined;
+    for ast::Join { relation: _, global, join_operator: _ } in joins {
+        ignore(&[(*global, "GLOBAL")]);
+    }
 }
 
 pub(super) fn select_item(item: &ast::SelectItem) -> ClauseCheck {
@@ -119,6 +129,7 @@ pub(super) fn table_factor(factor: &ast::TableFactor) -> ClauseCheck {
             index_hints,
         } => {
             let has_settings = matches!(args, Some(ast::TableFunctionArgs { args: _, settings: Some(_) }));
+            ignore(&[(with_hints.iter().any(is_harmless_hint), "a table hint")]);
             let has_hint = !is_only(factor) && !with_hints.iter().all(is_harmless_hint);
             reject(&[
                 (has_settings, "SETTINGS"),
@@ -143,7 +154,10 @@ pub(super) fn table_factor(factor: &ast::TableFactor) -> ClauseCheck {
         ast::TableFactor::Function { lateral: _, name: _, args: _, with_ordinality: _, alias } => {
             table_alias(alias.as_ref(), true)
         }
-        ast::TableFactor::NestedJoin { table_with_joins: _, alias } => table_alias(alias.as_ref(), false),
+        ast::TableFactor::NestedJoin { table_with_joins, alias } => {
+            joins(table_with_joins);
+            table_alias(alias.as_ref(), false)
+        }
         // The binder rejects all other kinds.
         _ => ControlFlow::Continue(()),
     }
@@ -165,18 +179,4 @@ fn table_alias(alias: Option<&ast::TableAlias>, is_of_function: bool) -> ClauseC
     let Some(ast::TableAlias { explicit: _, name: _, columns, at }) = alias else { return ControlFlow::Continue(()) };
     let has_types = columns.iter().any(|ast::TableAliasColumnDef { name: _, data_type }| data_type.is_some());
     reject(&[(at.is_some(), "AT after an alias"), (has_types && !is_of_function, "a type in a list of column aliases")])
-}
-
-pub(super) fn call(call: &ast::Function) -> ClauseCheck {
-    let ast::Function {
-        name: _,
-        uses_odbc_syntax: _,
-        parameters,
-        args: _,
-        within_group: _,
-        filter: _,
-        null_treatment: _,
-        over: _,
-    } = call;
-    reject(&[(*parameters != ast::FunctionArguments::None, "a second list of arguments")])
 }

@@ -2,26 +2,21 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::modifier::Modifier;
-use meridian_proto::object::Sequence;
-use meridian_proto::schema::Column;
 use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
-use super::columns::{new_column, stored_type, user_type};
+use super::columns::{NewColumn, new_column, stored_type, user_type};
 use super::constraints;
-use super::constraints::{ConstraintSpec, SpecKind};
-use super::indexes::{IndexShape, plain_column};
+use super::constraints::WrittenConstraint;
+use super::indexes::IndexShape;
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use crate::name::{Name, identifier, object_name};
-use crate::printing::sql_text;
 use crate::spellings::keyword;
 use crate::statement::OptionChange;
 use crate::tokens::Cursor;
-use crate::trees::bare_text;
 use crate::types::modifier;
 
 #[derive(Clone, Debug)]
@@ -60,7 +55,7 @@ pub enum TableAction {
     },
     SetDefault {
         column: String,
-        default: Option<String>,
+        default: Option<Box<ast::Expr>>,
     },
     SetType(NewType),
     /// SET or RESET of options that only views have.
@@ -82,7 +77,11 @@ pub enum TableAction {
         column: String,
         change: IdentityChange,
     },
-    AddConstraint(ConstraintSpec),
+    AddConstraint(WrittenConstraint),
+    /// Every constraint is valid, so this only checks the name.
+    ValidateConstraint {
+        name: String,
+    },
     DropConstraint {
         name: String,
         if_exists: bool,
@@ -93,7 +92,7 @@ pub enum TableAction {
     },
     /// With `if_not_exists`, an existing index of that name is kept.
     AddIndex {
-        spec: ConstraintSpec,
+        index: WrittenConstraint,
         if_not_exists: bool,
     },
 }
@@ -114,28 +113,25 @@ pub struct NewType {
     pub sql_type: SqlType,
     pub modifier: Option<Modifier>,
     pub user_type: Option<Name>,
-    pub using: Option<String>,
-}
-
-#[derive(Clone, Debug)]
-pub struct NewColumn {
-    pub column: Column,
-    pub constraints: Vec<ConstraintSpec>,
-    pub sequence: Option<Sequence>,
-    /// SEQUENCE NAME of an identity column.
-    pub sequence_name: Option<String>,
-    pub generated: Option<GeneratedKind>,
-    /// Name of the type, unless it is built in.
-    pub user_type: Option<Name>,
-    pub if_not_exists: bool,
+    pub using: Option<Box<ast::Expr>>,
 }
 
 pub(crate) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlError> {
+    let ast::AlterTable {
+        name,
+        if_exists,
+        operations,
+        only: _,
+        location: _,
+        on_cluster: _,
+        table_type: _,
+        end_token: _,
+    } = alter;
     let mut actions = Vec::new();
-    for operation in alter.operations {
+    for operation in operations {
         actions.extend(action(operation)?);
     }
-    Ok(TableChange { table: object_name(&alter.name)?, if_exists: alter.if_exists, actions, tag: "ALTER TABLE" })
+    Ok(TableChange { table: object_name(&name)?, if_exists, actions, tag: "ALTER TABLE" })
 }
 
 /// Reads the only action of an ALTER TABLE, if it is one that sqlparser does not know in all its forms.
@@ -182,12 +178,12 @@ fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
 
 fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
     Ok(match operation {
-        AlterTableOperation::AddColumn { column_def, if_not_exists, .. } => {
+        AlterTableOperation::AddColumn { column_def, if_not_exists, column_keyword: _, column_position: _ } => {
             let mut column = new_column(&column_def)?;
             column.if_not_exists = if_not_exists;
             vec![TableAction::AddColumn(Box::new(column))]
         }
-        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
+        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, has_column_keyword: _ } => {
             let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
             column_names
                 .iter()
@@ -206,7 +202,7 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
             vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]
         }
         AlterTableOperation::AlterColumn { column_name, op } => vec![column_action(identifier(&column_name), op)?],
-        AlterTableOperation::AddConstraint { constraint, .. } => {
+        AlterTableOperation::AddConstraint { constraint, not_valid: _ } => {
             vec![TableAction::AddConstraint(constraints::of_table(&constraint)?)]
         }
         AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
@@ -221,8 +217,9 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
                 ast::Owner::SessionUser => RoleSpec::Session,
             },
         }],
-        // Every constraint is valid.
-        AlterTableOperation::ValidateConstraint { .. } => vec![],
+        AlterTableOperation::ValidateConstraint { name } => {
+            vec![TableAction::ValidateConstraint { name: identifier(&name) }]
+        }
         other => return Err(SqlError::unsupported(format!("ALTER TABLE ... {other} is not supported"))),
     })
 }
@@ -232,15 +229,15 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
         AlterColumnOperation::SetNotNull => TableAction::SetNotNull { column, not_null: true },
         AlterColumnOperation::DropNotNull => TableAction::SetNotNull { column, not_null: false },
         AlterColumnOperation::SetDefault { value } => {
-            TableAction::SetDefault { column, default: Some(sql_text(&value)) }
+            TableAction::SetDefault { column, default: Some(Box::new(value)) }
         }
         AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
-        AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType(NewType {
+        AlterColumnOperation::SetDataType { data_type, using, had_set: _ } => TableAction::SetType(NewType {
             column,
             sql_type: stored_type(&data_type)?,
             modifier: modifier(&data_type)?,
             user_type: user_type(&data_type),
-            using: using.as_ref().map(sql_text),
+            using: using.map(Box::new),
         }),
         AlterColumnOperation::AddGenerated { .. } => {
             return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED among other actions is not supported"));
@@ -250,21 +247,28 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
 
 /// Parses CREATE INDEX. Whatever its method, each plain column of the index gets filters.
 pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
-    let name = create.name.as_ref().map(object_name).transpose()?.map(|name| name.name);
-    let columns: Vec<String> = create.columns.iter().filter_map(plain_column).collect();
-    let kind = if create.unique {
-        let parts = create.columns.iter().filter(|_| columns.len() < create.columns.len());
-        SpecKind::Key(Key {
-            is_primary: false,
-            nulls_equal: create.nulls_distinct == Some(false),
-            is_index: true,
-            parts: parts.map(|part| sql_text(&part.column.expr)).collect(),
-            condition: create.predicate.as_ref().map(bare_text),
-        })
-    } else {
-        SpecKind::Index(IndexShape::of_statement(&create).stored())
+    let ast::CreateIndex {
+        name,
+        table_name,
+        unique,
+        if_not_exists,
+        nulls_distinct,
+        using: _,
+        columns: _,
+        concurrently: _,
+        r#async: _,
+        include: _,
+        with: _,
+        predicate: _,
+        index_options: _,
+        alter_options: _,
+    } = &create;
+    let index = WrittenConstraint::Index {
+        name: name.as_ref().map(object_name).transpose()?.map(|name| name.name),
+        shape: Box::new(IndexShape::of_statement(&create)),
+        is_unique: *unique,
+        nulls_equal: *nulls_distinct == Some(false),
     };
-    let spec = ConstraintSpec { name, columns, kind };
-    let actions = vec![TableAction::AddIndex { spec, if_not_exists: create.if_not_exists }];
-    Ok(TableChange { table: object_name(&create.table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
+    let actions = vec![TableAction::AddIndex { index, if_not_exists: *if_not_exists }];
+    Ok(TableChange { table: object_name(table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
 }

@@ -34,7 +34,7 @@ pub fn set_items(assignments: &[ast::Assignment]) -> Result<Vec<SetItem<'_>>, Sq
     for ast::Assignment { target, value } in assignments {
         match target {
             ast::AssignmentTarget::ColumnName(name) => match (AssignedColumn::try_new(name)?, value) {
-                (column, Expr::CompoundFieldAccess { access_chain, .. }) if column.name == SUBSCRIPTED => {
+                (column, Expr::CompoundFieldAccess { access_chain, root: _ }) if column.name == SUBSCRIPTED => {
                     subscripts.clone_from(access_chain);
                 }
                 (mut column, _) => {
@@ -61,9 +61,16 @@ fn listed_values(row: &Expr) -> Result<Option<Vec<&Expr>>, SqlError> {
     match row {
         Expr::Tuple(values) => Ok(Some(values.iter().collect())),
         Expr::Subquery(_) => Ok(None),
-        Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. })
-            if name.to_string().eq_ignore_ascii_case("row") =>
-        {
+        Expr::Function(ast::Function {
+            name,
+            args: ast::FunctionArguments::List(list),
+            uses_odbc_syntax: _,
+            parameters: _,
+            within_group: _,
+            filter: _,
+            null_treatment: _,
+            over: _,
+        }) if name.to_string().eq_ignore_ascii_case("row") => {
             let values = list.args.iter().map(|argument| match argument {
                 ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value)) => Some(value),
                 _ => None,

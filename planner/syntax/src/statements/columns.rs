@@ -5,24 +5,46 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Generated, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{DUPLICATE_COLUMN, FEATURE_NOT_SUPPORTED, SYNTAX_ERROR, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 
-use super::alter_table::NewColumn;
 use super::constraints;
+use super::constraints::WrittenConstraint;
 use super::sequences::{of_type, serial_type, with_options};
 use crate::name::{Name, identifier, object_name};
-use crate::printing::sql_text;
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
-use crate::trees::bare_text;
-use crate::types::{modifier, sql_type};
+use crate::trees::bare;
+use crate::types::{element_type, is_bytewise, modifier, sql_type};
+
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    pub column: Column,
+    pub constraints: Vec<WrittenConstraint>,
+    pub sequence: Option<Sequence>,
+    /// SEQUENCE NAME of an identity column.
+    pub sequence_name: Option<String>,
+    pub value: Option<ColumnValue>,
+    /// `None` unless this is an identity column.
+    pub generated: Option<GeneratedKind>,
+    /// Name of the type, unless it is built in.
+    pub user_type: Option<Name>,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnValue {
+    Default(Expr),
+    /// GENERATED ALWAYS AS (...) STORED
+    Generated(Expr),
+}
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     refuse_forms(table)?;
     let (mut specs, mut sequences, mut generated) = (Vec::new(), Vec::new(), Vec::new());
     let mut user_types = Vec::new();
+    let mut values = Vec::new();
     let mut columns: Vec<Column> = Vec::with_capacity(table.columns.len());
     for definition in &table.columns {
         let new = new_column(definition)?;
@@ -32,6 +54,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         generated.extend(new.generated.map(|kind| Generated { column: id, kind }));
         user_types.extend(new.user_type.map(|name| (columns.len(), name)));
         let column = new.column;
+        values.extend(new.value.map(|value| (column.name.clone(), value)));
         if columns.iter().any(|known| known.name == column.name) {
             return Err(SqlError::new(
                 DUPLICATE_COLUMN,
@@ -47,6 +70,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         table: object_name(&table.name)?,
         columns,
         constraints: specs,
+        values,
         sequences,
         generated,
         user_types,
@@ -76,102 +100,85 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
 
 /// Reads a column with its constraints.
 pub(crate) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlError> {
-    let mut column = column(definition)?;
-    let mut constraints = Vec::new();
-    for option in &definition.options {
-        constraints.extend(constraints::of_column(&column.name, option)?);
-    }
-    let mut sequence = serial_type(&definition.data_type).map(|sql_type| of_type(&sql_type)).transpose()?;
-    let mut generated = None;
-    if let Some((kind, own)) = generated_kind(definition, &column)? {
-        generated = Some(kind);
-        sequence = own;
-    }
-    column.not_null |= sequence.is_some();
-    let mut names = definition.options.iter().filter_map(|option| option.name.as_ref());
-    let sequence_name = names.find(|name| name.quote_style == Some(SEQUENCE_QUOTE)).map(|name| name.value.clone());
-    Ok(NewColumn {
-        column,
-        constraints,
+    let ast::ColumnDef { name, data_type, options } = definition;
+    let sequence = serial_type(data_type).map(|sql_type| of_type(&sql_type)).transpose()?;
+    let sql_type = serial_type(data_type).map_or_else(|| stored_type(data_type), Ok)?;
+    let mut new = NewColumn {
+        column: Column {
+            id: ColumnId(0),
+            name: identifier(name),
+            sql_type,
+            not_null: false,
+            default: None,
+            modifier: modifier(data_type)?,
+        },
+        constraints: Vec::new(),
         sequence,
-        sequence_name,
-        user_type: user_type(&definition.data_type),
-        generated,
+        sequence_name: None,
+        value: None,
+        generated: None,
+        user_type: user_type(data_type),
         if_not_exists: false,
-    })
+    };
+    options.iter().try_for_each(|option| new.add_option(option))?;
+    if new.value.is_some() && new.sequence.is_some() {
+        return Err(new.second_value());
+    }
+    new.column.not_null |= new.sequence.is_some();
+    Ok(new)
 }
 
-fn column(definition: &ast::ColumnDef) -> Result<Column, SqlError> {
-    let mut column = Column {
-        id: ColumnId(0),
-        name: identifier(&definition.name),
-        sql_type: serial_type(&definition.data_type).map_or_else(|| stored_type(&definition.data_type), Ok)?,
-        not_null: false,
-        default: None,
-        modifier: modifier(&definition.data_type)?,
-    };
-    for option in &definition.options {
-        match &option.option {
-            ColumnOption::Null => {}
-            ColumnOption::NotNull => column.not_null = true,
-            ColumnOption::Default(expr) => {
-                check_default(expr)?;
-                column.default = Some(sql_text(expr));
+impl NewColumn {
+    fn add_option(&mut self, written: &ast::ColumnOptionDef) -> Result<(), SqlError> {
+        let ast::ColumnOptionDef { name, option } = written;
+        self.constraints.extend(constraints::of_column(&self.column.name, written)?);
+        match option {
+            ColumnOption::Null | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
+            ColumnOption::NotNull | ColumnOption::PrimaryKey(_) => self.column.not_null = true,
+            ColumnOption::Collation(collation) if is_bytewise(collation) => {}
+            ColumnOption::Default(value) => self.set_value(ColumnValue::Default(value.clone()))?,
+            // sqlparser demands STORED after an expression.
+            ColumnOption::Generated {
+                generated_as,
+                sequence_options,
+                generation_expr,
+                generation_expr_mode: _,
+                generated_keyword: _,
+            } => {
+                if let Some(value) = generation_expr {
+                    return self.set_value(ColumnValue::Generated(bare(value)));
+                }
+                let options = sequence_options.as_deref().unwrap_or_default();
+                self.sequence = Some(with_options(of_type(&self.column.sql_type)?, options)?);
+                self.sequence_name =
+                    name.as_ref().filter(|name| name.quote_style == Some(SEQUENCE_QUOTE)).map(identifier);
+                self.generated = Some(GeneratedKind::Identity { is_always: *generated_as == ast::GeneratedAs::Always });
             }
-            ColumnOption::PrimaryKey(_) => column.not_null = true,
-            ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
-            ColumnOption::Generated { .. } => {}
-            ColumnOption::Collation(name)
-                if matches!(name.to_string().as_str(), "\"C\"" | "\"POSIX\"" | "\"default\"") => {}
             other => return Err(SqlError::unsupported(format!("column option {other} is not supported"))),
         }
+        Ok(())
     }
-    Ok(column)
-}
 
-/// GENERATED ... AS IDENTITY with its sequence, or GENERATED ALWAYS AS (...) STORED.
-fn generated_kind(
-    definition: &ast::ColumnDef,
-    column: &Column,
-) -> Result<Option<(GeneratedKind, Option<Sequence>)>, SqlError> {
-    let option = definition.options.iter().find_map(|option| match &option.option {
-        ColumnOption::Generated { generated_as, sequence_options, generation_expr, generation_expr_mode, .. } => {
-            Some((generated_as, sequence_options, generation_expr, generation_expr_mode))
+    fn set_value(&mut self, value: ColumnValue) -> Result<(), SqlError> {
+        if self.value.as_ref().is_some_and(|earlier| *earlier != value) {
+            return Err(self.second_value());
         }
-        _ => None,
-    });
-    let Some((generated_as, options, expr, mode)) = option else { return Ok(None) };
-    if column.default.is_some() {
-        let message = format!("both default and generation expression specified for column \"{}\"", column.name);
-        return Err(SqlError::new(SYNTAX_ERROR, message));
+        self.value = Some(value);
+        Ok(())
     }
-    if let Some(expr) = expr {
-        if *mode != Some(ast::GeneratedExpressionMode::Stored) {
-            return Err(SqlError::unsupported("virtual generated columns are not supported").with_hint("Add STORED."));
-        }
-        return Ok(Some((GeneratedKind::Stored(bare_text(expr)), None)));
-    }
-    let sequence = with_options(of_type(&column.sql_type)?, options.as_deref().unwrap_or_default())?;
-    let is_always = *generated_as == ast::GeneratedAs::Always;
-    Ok(Some((GeneratedKind::Identity { is_always }, Some(sequence))))
-}
 
-fn check_default(expr: &Expr) -> Result<(), SqlError> {
-    match expr {
-        Expr::Identifier(name) if !name.value.to_ascii_lowercase().starts_with("current_") => {
-            Err(SqlError::new(FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression"))
-        }
-        Expr::Subquery(_) | Expr::Exists { .. } => {
-            Err(SqlError::new(FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"))
-        }
-        _ => Ok(()),
+    fn second_value(&self) -> SqlError {
+        SqlError::new(
+            SYNTAX_ERROR,
+            format!("column \"{}\" has more than one default or generation expression", self.column.name),
+        )
     }
 }
 
 /// The name of a type that is not built in, also of the elements of an array. Only the catalog knows whether it
 /// exists.
 pub fn user_type(data_type: &ast::DataType) -> Option<Name> {
-    if let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type {
+    if let Some(element) = element_type(data_type) {
         return user_type(element);
     }
     let ast::DataType::Custom(name, arguments) = data_type else { return None };

@@ -1,7 +1,6 @@
 //! Parses CREATE and ALTER TYPE for composite types. Their attributes are read as the columns of a table.
 
 use meridian_planner_base::error::SqlError;
-use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 use sqlparser::keywords::Keyword;
@@ -20,7 +19,7 @@ pub(crate) fn attributes(cursor: &Cursor) -> Result<NewObject, SqlError> {
     let is_list = table.query.is_none();
     let table = create_table(&table)?;
     let has_only_types =
-        table.constraints.is_empty() && table.generated.is_empty() && table.columns.iter().all(is_plain);
+        table.constraints.is_empty() && table.values.is_empty() && table.columns.iter().all(|column| !column.not_null);
     if is_list && has_only_types { Ok(NewObject::Composite(Box::new(table))) } else { Err(only_types()) }
 }
 
@@ -35,7 +34,8 @@ pub(crate) fn attribute_changes(cursor: &mut Cursor) -> Result<ObjectChange, Sql
             .take_while(|of| of.token != Token::Comma)
             .last()
             .is_some_and(|first| keyword(first) == Keyword::DROP);
-        let ends_action = cursor.rest().get(1).is_none_or(|next| next.token == Token::Comma);
+        let is_name = tokens.last().is_some_and(|last| matches!(keyword(last), Keyword::TO | Keyword::TYPE));
+        let ends_action = !is_name && cursor.rest().get(1).is_none_or(|next| next.token == Token::Comma);
         // CASCADE of the other actions concerns only tables that are defined by a type.
         if is_drop || !ends_action || !(cursor.is_word("cascade") || cursor.is_word("restrict")) {
             tokens.push(token.clone());
@@ -52,15 +52,11 @@ pub(crate) fn attribute_changes(cursor: &mut Cursor) -> Result<ObjectChange, Sql
     };
     let actions = alter_table(alter)?.actions;
     let is_allowed = |action: &TableAction| match action {
-        TableAction::AddColumn(new) => is_plain(&new.column) && new.constraints.is_empty() && new.generated.is_none(),
+        TableAction::AddColumn(new) => !new.column.not_null && new.constraints.is_empty() && new.value.is_none(),
         TableAction::SetType(new) => new.using.is_none(),
         other => matches!(other, TableAction::DropColumn { .. } | TableAction::RenameColumn { .. }),
     };
     if actions.iter().all(is_allowed) { Ok(ObjectChange::Attributes(actions)) } else { Err(only_types()) }
-}
-
-fn is_plain(attribute: &Column) -> bool {
-    !attribute.not_null && attribute.default.is_none()
 }
 
 fn only_types() -> SqlError {

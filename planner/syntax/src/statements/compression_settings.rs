@@ -11,6 +11,7 @@ use super::alter_table;
 use super::alter_table::{TableAction, TableChange};
 use super::hypertable::chunk_interval;
 use super::tuning::{self, tuning_action};
+use crate::ignored_clauses::note_ignored;
 use crate::name::Name;
 use crate::statement::{AlterCompression, CompressionOptions, Statement};
 use crate::tokens::{Cursor, tokenize};
@@ -92,7 +93,7 @@ fn with_tuning(
     for tokens in tuning::actions(cursor.rest()) {
         match tuning_action(&mut Cursor::new(cursor.text, tokens))? {
             Some(column) => actions.extend(column.map(|column| TableAction::TuneColumn { column })),
-            None if tunes_heap(&mut Cursor::new(cursor.text, tokens)) => {}
+            None if tunes_heap(&mut Cursor::new(cursor.text, tokens)) => note_ignored("a storage parameter"),
             None => {
                 others.push(tokens);
                 continue;

@@ -11,16 +11,34 @@ use sqlparser::ast::{self, ColumnOption, TableConstraint};
 use sqlparser::tokenizer::Token;
 
 use super::indexes::{IndexShape, plain_column};
+use crate::ignored_clauses::ignore;
 use crate::name::{Name, identifier, object_name};
 use crate::printing::sql_text;
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
 use crate::tokens::{Cursor, offset_of, slice, tokenize};
-use crate::trees::{bare_text, parse_expression};
+use crate::trees::{bare, parse_expression};
 use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
 
-/// A constraint as written in a statement, with columns and tables by name.
+/// A constraint or an index of a statement.
+#[derive(Clone, Debug)]
+pub enum WrittenConstraint {
+    /// PRIMARY KEY, UNIQUE or REFERENCES, which have no expression.
+    OfColumns(ConstraintSpec),
+    Check {
+        name: Option<String>,
+        condition: Box<ast::Expr>,
+    },
+    Index {
+        name: Option<String>,
+        shape: Box<IndexShape<ast::Expr>>,
+        is_unique: bool,
+        nulls_equal: bool,
+    },
+}
+
+/// A constraint with the catalog's SQL for its expressions, but with columns and tables by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConstraintSpec {
     /// Name of the constraint; `None` derives it from the table and its columns.
@@ -87,7 +105,8 @@ pub fn normalized(text: &str) -> Result<ast::Expr, SqlError> {
     let mut expr = parse_expression(text)?;
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         match expr {
-            ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, .. } => {
+            ast::Expr::Nested(inner)
+            | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, kind: _, format: _ } => {
                 *expr = ast::Expr::clone(inner)
             }
             ast::Expr::Identifier(name) => *expr = column(name),
@@ -164,57 +183,67 @@ pub fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlErro
     Ok(made)
 }
 
-/// What a column's option says; `None`: it is no constraint.
-pub(crate) fn of_column(column: &str, option: &ast::ColumnOptionDef) -> Result<Option<ConstraintSpec>, SqlError> {
-    let name = option.name.as_ref().map(identifier);
-    let columns = vec![column.to_owned()];
-    let kind = match &option.option {
-        ColumnOption::PrimaryKey(key) => {
-            check_characteristics(key.characteristics.as_ref())?;
-            SpecKind::Key(Key { is_primary: true, ..Key::default() })
-        }
-        ColumnOption::Unique(unique) => {
-            check_characteristics(unique.characteristics.as_ref())?;
-            SpecKind::Key(Key { nulls_equal: are_nulls_equal(unique), ..Key::default() })
-        }
-        ColumnOption::Check(check) => return Ok(Some(ConstraintSpec { name, columns, kind: condition(check) })),
-        ColumnOption::ForeignKey(foreign) => reference(foreign)?,
+/// `None` if a column's option is no constraint.
+pub(crate) fn of_column(column: &str, option: &ast::ColumnOptionDef) -> Result<Option<WrittenConstraint>, SqlError> {
+    let ast::ColumnOptionDef { name, option } = option;
+    let name = name.as_ref().map(identifier);
+    let spec = match option {
+        ColumnOption::PrimaryKey(key) => primary_key(key)?,
+        ColumnOption::Unique(key) => unique_key(key)?,
+        ColumnOption::ForeignKey(key) => foreign_key(key)?,
+        ColumnOption::Check(condition) => return Ok(Some(check(name, condition))),
         _ => return Ok(None),
     };
-    Ok(Some(ConstraintSpec { name, columns, kind }))
+    Ok(Some(WrittenConstraint::OfColumns(ConstraintSpec { name, columns: vec![column.to_owned()], ..spec })))
 }
 
-pub(crate) fn of_table(constraint: &TableConstraint) -> Result<ConstraintSpec, SqlError> {
-    let named = |name: &Option<ast::Ident>| name.as_ref().map(identifier);
-    Ok(match constraint {
-        TableConstraint::PrimaryKey(key) => {
-            check_characteristics(key.characteristics.as_ref())?;
-            let kind = SpecKind::Key(Key { is_primary: true, ..Key::default() });
-            ConstraintSpec { name: named(&key.name), columns: plain_columns(&key.columns)?, kind }
-        }
-        TableConstraint::Unique(unique) => {
-            check_characteristics(unique.characteristics.as_ref())?;
-            let kind = SpecKind::Key(Key { nulls_equal: are_nulls_equal(unique), ..Key::default() });
-            ConstraintSpec { name: named(&unique.name), columns: plain_columns(&unique.columns)?, kind }
-        }
-        TableConstraint::Check(check) => {
-            ConstraintSpec { name: named(&check.name), columns: Vec::new(), kind: condition(check) }
-        }
-        TableConstraint::ForeignKey(foreign) => {
-            let columns = foreign.columns.iter().map(identifier).collect();
-            ConstraintSpec { name: named(&foreign.name), columns, kind: reference(foreign)? }
-        }
-        TableConstraint::Exclude(_) => return Err(SqlError::unsupported("EXCLUDE constraints are not supported")),
-        other => return Err(SqlError::unsupported(format!("constraint {other} is not supported"))),
-    })
+pub(crate) fn of_table(constraint: &TableConstraint) -> Result<WrittenConstraint, SqlError> {
+    match constraint {
+        TableConstraint::PrimaryKey(key) => primary_key(key).map(WrittenConstraint::OfColumns),
+        TableConstraint::Unique(key) => unique_key(key).map(WrittenConstraint::OfColumns),
+        TableConstraint::ForeignKey(key) => foreign_key(key).map(WrittenConstraint::OfColumns),
+        TableConstraint::Check(condition) => Ok(check(None, condition)),
+        TableConstraint::Exclude(_) => Err(SqlError::unsupported("EXCLUDE constraints are not supported")),
+        other => Err(SqlError::unsupported(format!("constraint {other} is not supported"))),
+    }
 }
 
-fn condition(check: &ast::CheckConstraint) -> SpecKind {
-    SpecKind::Check(bare_text(&check.expr))
+fn check(option_name: Option<String>, check: &ast::CheckConstraint) -> WrittenConstraint {
+    let ast::CheckConstraint { name, expr, no_inherit: _, enforced: _ } = check;
+    WrittenConstraint::Check { name: name.as_ref().map(identifier).or(option_name), condition: Box::new(bare(expr)) }
 }
 
-fn are_nulls_equal(unique: &ast::UniqueConstraint) -> bool {
-    unique.nulls_distinct == ast::NullsDistinctOption::NotDistinct
+fn primary_key(key: &ast::PrimaryKeyConstraint) -> Result<ConstraintSpec, SqlError> {
+    let ast::PrimaryKeyConstraint {
+        name,
+        columns,
+        characteristics,
+        index_name: _,
+        index_type: _,
+        include: _,
+        index_options: _,
+    } = key;
+    check_characteristics(characteristics.as_ref())?;
+    let kind = SpecKind::Key(Key { is_primary: true, ..Key::default() });
+    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
+}
+
+fn unique_key(key: &ast::UniqueConstraint) -> Result<ConstraintSpec, SqlError> {
+    let ast::UniqueConstraint {
+        name,
+        columns,
+        characteristics,
+        nulls_distinct,
+        index_name: _,
+        index_type_display: _,
+        index_type: _,
+        include: _,
+        index_options: _,
+    } = key;
+    check_characteristics(characteristics.as_ref())?;
+    let kind =
+        SpecKind::Key(Key { nulls_equal: *nulls_distinct == ast::NullsDistinctOption::NotDistinct, ..Key::default() });
+    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
 }
 
 /// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are refused.
@@ -227,28 +256,39 @@ fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> 
     columns.iter().map(column).collect()
 }
 
-fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> {
-    let is_deferred =
-        foreign.characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
-    let is_deferrable = foreign.characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
+fn foreign_key(key: &ast::ForeignKeyConstraint) -> Result<ConstraintSpec, SqlError> {
+    let ast::ForeignKeyConstraint {
+        name,
+        columns,
+        foreign_table,
+        referred_columns,
+        on_delete,
+        on_update,
+        match_kind,
+        characteristics,
+        index_name: _,
+    } = key;
+    let is_deferred = characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
+    let is_deferrable = characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
     if is_deferred && !is_deferrable {
         return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
     }
     // For a single column, all kinds of MATCH mean the same.
-    if foreign.columns.len() > 1 && foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
+    if columns.len() > 1 && *match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
         return Err(SqlError::unsupported("MATCH PARTIAL not yet implemented"));
     }
-    let mut parts = foreign.foreign_table.0.split(|part| part.as_ident().is_some_and(|of| of.value == SET_COLUMNS));
+    let mut parts = foreign_table.0.split(|part| part.as_ident().is_some_and(|of| of.value == SET_COLUMNS));
     let (table, set) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    Ok(SpecKind::Foreign {
+    let kind = SpecKind::Foreign {
         table: object_name(&ast::ObjectName(table.to_vec()))?,
-        is_full: foreign.match_kind == Some(ast::ConstraintReferenceMatchKind::Full),
+        is_full: *match_kind == Some(ast::ConstraintReferenceMatchKind::Full),
         set_on_delete: set.iter().filter_map(ast::ObjectNamePart::as_ident).map(identifier).collect(),
-        columns: foreign.referred_columns.iter().map(identifier).collect(),
-        on_delete: action(foreign.on_delete),
-        on_update: action(foreign.on_update),
+        columns: referred_columns.iter().map(identifier).collect(),
+        on_delete: action(*on_delete),
+        on_update: action(*on_update),
         timing: Timing { is_deferrable, is_deferred },
-    })
+    };
+    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: columns.iter().map(identifier).collect(), kind })
 }
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
@@ -261,12 +301,12 @@ fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
     }
 }
 
-/// Refuses INITIALLY DEFERRED, since a key is checked at the end of each statement.
-fn check_characteristics(of: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
-    match of {
-        Some(of) if of.initially == Some(ast::DeferrableInitial::Deferred) => {
-            Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"))
-        }
-        _ => Ok(()),
+/// Rejects INITIALLY DEFERRED, since a key is checked at the end of each statement.
+fn check_characteristics(written: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
+    let Some(ast::ConstraintCharacteristics { deferrable, initially, enforced: _ }) = written else { return Ok(()) };
+    if *initially == Some(ast::DeferrableInitial::Deferred) {
+        return Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"));
     }
+    ignore(&[(*deferrable == Some(true), "DEFERRABLE of a unique key")]);
+    Ok(())
 }

@@ -13,10 +13,11 @@ use super::compression_settings::{Definition, alter_table, boolean, compression_
 use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
 use super::hypertable::chunk_interval;
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::statement::{ChunkInterval, CompressionOptions, CreateTableAs, OnCommit, Statement};
 use crate::tokens::Cursor;
-use crate::trees::parse_query;
+use crate::trees::parse_unlocked_query;
 
 #[derive(Clone, Debug)]
 pub enum ContinuousStatement {
@@ -109,11 +110,12 @@ fn refresh(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// Reads `[TABLESPACE name] AS query [WITH [NO] DATA]`. Also returns whether the view gets rows.
 fn defining_query(cursor: &mut Cursor) -> Result<(Arc<ast::Query>, bool), SqlError> {
     if cursor.eat_word("tablespace") {
+        note_ignored("TABLESPACE");
         cursor.identifier()?;
     }
     cursor.expect_word("as")?;
     let (tokens, has_rows) = without_data(cursor.rest());
-    Ok((parse_query(cursor.text, tokens)?, has_rows))
+    Ok((parse_unlocked_query(cursor.text, tokens)?, has_rows))
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -127,6 +129,7 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{}\"", option.name))
                 .with_hint("Add timescaledb.continuous to create a continuous aggregate."));
         }
+        ignore(&[(!options.is_empty(), "a storage parameter")]);
         let ((query, has_rows), on_commit) = (defining_query(cursor)?, OnCommit::default());
         let create = CreateTableAs { table: name, columns, query, has_rows, on_commit, if_not_exists };
         return Ok(Statement::CreateMaterialized(create.into()));

@@ -11,16 +11,17 @@ use sqlparser::tokenizer::Token;
 
 use crate::name::Name;
 use crate::statement::{CopyFrom, CopyTo, Statement};
-use crate::tokens::{Cursor, slice};
-use crate::trees::{parse_client_query, parse_query};
+use crate::tokens::Cursor;
+use crate::trees::{columns_query, parse_unlocked_query, parse_within};
 
 /// Reads a statement after the word COPY.
 pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
-        let query = parse_query(cursor.text, cursor.up_to_close()?)?;
+        let query = parse_unlocked_query(cursor.text, cursor.up_to_close()?)?;
         cursor.expect_word("to")?;
         expect_client(cursor, "STDOUT")?;
         let options = parse_options(cursor)?;
+        cursor.expect_end()?;
         return Ok(Statement::CopyTo(CopyTo { query, options }.into()));
     }
     let (schema, name) = cursor.qualified()?;
@@ -38,11 +39,8 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.is_word("where") {
         return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
-    let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
-    let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
-    let table = schema.iter().chain([&name]).map(quote).collect::<Vec<_>>().join(".");
-    let text = format!("SELECT {} FROM {table}", if list.is_empty() { "*" } else { &list });
-    Ok(Statement::CopyTo(CopyTo { query: parse_client_query(&text)?, options }.into()))
+    cursor.expect_end()?;
+    Ok(Statement::CopyTo(CopyTo { query: columns_query(&Name { schema, name }, &columns)?, options }.into()))
 }
 
 fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {
@@ -59,16 +57,16 @@ fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {
 /// Reads the condition after WHERE, which reaches to the end of the statement.
 fn parse_condition(cursor: &mut Cursor) -> Result<Option<Arc<ast::Expr>>, SqlError> {
     if !cursor.eat_word("where") {
-        return Ok(None);
+        return cursor.expect_end().map(|()| None);
     }
-    // Parsed as the condition of a query in parentheses, so that no further clause may follow.
-    let (Some(first), Some(last)) = (cursor.rest().first(), cursor.rest().last()) else { return Err(cursor.error()) };
-    let query = parse_client_query(&format!("SELECT 1 WHERE ({})", slice(cursor.text, first, last)))?;
-    cursor.skip(cursor.rest().len());
-    match query.body.as_ref() {
-        ast::SetExpr::Select(select) => Ok(select.selection.clone().map(Arc::new)),
-        _ => Err(cursor.error()),
+    // Within parentheses no further clause may follow, unless the condition closes them.
+    if Cursor::new(cursor.text, cursor.rest()).up_to_close().is_err()
+        && let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", cursor.rest(), ")")?
+        && let ast::SetExpr::Select(select) = *query.body
+    {
+        return Ok(select.selection.map(Arc::new));
     }
+    Err(cursor.error())
 }
 
 fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {

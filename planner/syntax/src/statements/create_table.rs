@@ -8,14 +8,16 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::columns::create_table;
 use super::table_options;
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::{Name, TEMPORARY};
 use crate::statement::{CreateTable, CreateTableAs, Like, OnCommit, Statement};
 use crate::tokens::Cursor;
-use crate::trees::{parse_query, parse_sql};
+use crate::trees::{parse_sql, parse_unlocked_query};
 
 pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let (text, (all, has_rows)) = (cursor.text, without_data(cursor.rest()));
     let mut cursor = Cursor::new(text, &all[1..]);
+    ignore(&[(cursor.is_word("global"), "GLOBAL"), (cursor.is_word("unlogged"), "UNLOGGED")]);
     let _ = cursor.eat_word("global") || cursor.eat_word("local") || cursor.eat_word("unlogged");
     let is_temporary = cursor.eat_word("temporary") || cursor.eat_word("temp");
     let from_table = cursor.rest();
@@ -27,14 +29,18 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     let from_list = cursor.rest();
     let inside = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let mut list = from_list[..from_list.len() - cursor.rest().len()].to_vec();
+    ignore(&[(cursor.eat_words(&["using", "heap"]), "USING heap")]);
+    // No table has OIDs.
+    cursor.eat_words(&["without", "oids"]);
     let options = table_options::read(&mut cursor)?;
     let (mut elements, on_commit) = (Cursor::new(text, inside), on_commit(&mut cursor, &table)?);
     // Data nodes place their files themselves.
     if cursor.eat_word("tablespace") {
+        note_ignored("TABLESPACE");
         cursor.identifier()?;
     }
     if options.is_empty() && cursor.eat_word("as") {
-        let (columns, query) = (column_names(&mut elements)?, parse_query(text, cursor.rest())?);
+        let (columns, query) = (column_names(&mut elements)?, parse_unlocked_query(text, cursor.rest())?);
         return Ok(Statement::CreateTableAs(
             CreateTableAs { table, columns, query, has_rows, on_commit, if_not_exists }.into(),
         ));

@@ -10,6 +10,7 @@ use super::roles::RoleSpec;
 use super::sequences::sequence_change;
 use super::tuning::{skips_options, tuning_action};
 use super::views::{changes_options, option_changes};
+use crate::ignored_clauses::note_ignored;
 use crate::name::Name;
 use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
 use crate::tokens::Cursor;
@@ -108,7 +109,10 @@ pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             Commented::Constraint(qualified(cursor)?, name)
         }
         // pg_dump repeats the comment that the built-in extension has.
-        "extension" => return Ok(Statement::Nothing { tag: "COMMENT" }),
+        "extension" => {
+            note_ignored("COMMENT ON EXTENSION");
+            return Ok(Statement::Nothing { tag: "COMMENT" });
+        }
         word => {
             let unsupported = || SqlError::unsupported(format!("COMMENT ON {} is not supported", word.to_uppercase()));
             Commented::Object(Dropped::parse(word).ok_or_else(unsupported)?, qualified(cursor)?)

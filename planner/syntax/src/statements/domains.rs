@@ -5,15 +5,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::object::Domain;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
-use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
 use super::alter_table::{TableAction, alter_table};
-use super::columns::create_table;
-use super::constraints::SpecKind;
+use super::columns::{ColumnValue, create_table};
+use super::constraints::WrittenConstraint;
 use crate::name::Name;
 use crate::statement::{CreateObject, NewObject, ObjectChange, Statement};
 use crate::tokens::{Cursor, tokenize};
-use crate::trees::parse_sql;
+use crate::trees::parse_within;
 
 /// `CREATE DOMAIN name [AS] type [DEFAULT value] [NOT NULL] [[CONSTRAINT name] CHECK (condition)]...`
 pub(crate) fn create_domain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -25,8 +25,10 @@ pub(crate) fn create_domain(cursor: &mut Cursor) -> Result<Statement, SqlError> 
         return Err(cursor.error());
     };
     let table = create_table(&table)?;
-    let has_only_checks = table.constraints.iter().all(|spec| matches!(spec.kind, SpecKind::Check(_)));
-    if table.columns.len() != 1 || !table.sequences.is_empty() || !table.generated.is_empty() || !has_only_checks {
+    let has_only_checks =
+        table.constraints.iter().all(|constraint| matches!(constraint, WrittenConstraint::Check { .. }));
+    let is_generated = matches!(table.values.as_slice(), [(_, ColumnValue::Generated(_))]);
+    if table.columns.len() != 1 || !table.sequences.is_empty() || is_generated || !has_only_checks {
         return Err(SqlError::new(SYNTAX_ERROR, "a domain can only have DEFAULT, NOT NULL and CHECK"));
     }
     let (name, kind) = (Name { schema, name }, NewObject::Domain(Box::new(table)));
@@ -44,8 +46,9 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
     let actions = alter_table(alter)?.actions;
     cursor.skip(cursor.rest().len());
     match actions.as_slice() {
-        [] | [SetDefault { .. } | SetNotNull { .. } | DropConstraint { .. } | RenameConstraint { .. }] => {}
-        [AddConstraint(spec)] if matches!(spec.kind, SpecKind::Check(_)) => {}
+        [TableAction::ValidateConstraint { .. }]
+        | [SetDefault { .. } | SetNotNull { .. } | DropConstraint { .. } | RenameConstraint { .. }] => {}
+        [AddConstraint(WrittenConstraint::Check { .. })] => {}
         _ => return Err(unsupported()),
     }
     Ok(ObjectChange::Domain(actions))
@@ -53,11 +56,7 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
 
 /// Parses the rest of a statement between two texts.
 pub(super) fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
-    let added = |text| {
-        let tokens = tokenize(text)?.into_iter().map(|token| TokenWithSpan::new(token.token, Span::empty()));
-        Ok::<_, SqlError>(tokens.collect::<Vec<_>>())
-    };
-    parse_sql(cursor.text, &[&added(before)?, cursor.rest(), &added(after)?].concat())
+    parse_within(cursor.text, before, cursor.rest(), after)
 }
 
 /// The names of the types in the casts of a stored text, and perhaps some aliases.

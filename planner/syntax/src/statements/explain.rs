@@ -4,6 +4,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
+use crate::ignored_clauses::note_ignored;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExplainOptions {
     pub analyze: bool,
@@ -42,7 +44,9 @@ impl ExplainOptions {
                 "settings" => settings = flag()?,
                 "format" => format = ExplainFormat::try_new(value.as_deref().unwrap_or_default())?,
                 // Tools send these along with the others. There is nothing to show for them.
-                "wal" | "generic_plan" | "memory" | "serialize" => {}
+                "wal" | "generic_plan" | "memory" | "serialize" => {
+                    note_ignored("WAL, GENERIC_PLAN, MEMORY or SERIALIZE")
+                }
                 _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized EXPLAIN option \"{name}\""))),
             }
         }

@@ -1,25 +1,28 @@
 //! The text in which the catalog keeps an index that is not unique: all of CREATE INDEX that follows USING.
 
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::error::SqlError;
 use sqlparser::ast;
 
 use crate::name::identifier;
+use crate::printing::sql_text;
 use crate::tokens::tokenize;
-use crate::trees::{bare_text, parse_sql};
+use crate::trees::{bare, parse_sql};
 
+/// `E` is the form of the expressions: trees in a statement, and SQL in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IndexShape {
+pub struct IndexShape<E = String> {
     pub method: String,
-    pub parts: Vec<IndexPart>,
+    pub parts: Vec<IndexPart<E>>,
     /// The columns of INCLUDE.
     pub included: Vec<String>,
-    pub condition: Option<String>,
+    pub condition: Option<E>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IndexPart {
-    /// SQL text of the column or the expression.
-    pub value: String,
+pub struct IndexPart<E = String> {
+    /// The column or the expression.
+    pub value: E,
     /// `None` for an expression.
     pub column: Option<String>,
     /// The operator class, if the statement names one.
@@ -28,31 +31,65 @@ pub struct IndexPart {
     pub nulls_first: bool,
 }
 
-impl IndexShape {
+impl IndexShape<ast::Expr> {
     pub(crate) fn of_statement(create: &ast::CreateIndex) -> Self {
+        let ast::CreateIndex {
+            using,
+            columns,
+            include,
+            predicate,
+            name: _,
+            table_name: _,
+            unique: _,
+            concurrently: _,
+            r#async: _,
+            if_not_exists: _,
+            nulls_distinct: _,
+            with: _,
+            index_options: _,
+            alter_options: _,
+        } = create;
         let part = |part: &ast::IndexColumn| {
-            let is_descending = part.column.options.sort == Some(ast::OrderBySort::Desc);
+            let ast::IndexColumn { column: ast::OrderByExpr { expr, options, with_fill: _ }, operator_class } = part;
+            let ast::OrderByOptions { sort, nulls_first } = options;
+            let is_descending = *sort == Some(ast::OrderBySort::Desc);
             IndexPart {
-                value: bare_text(&part.column.expr),
+                value: bare(expr),
                 column: plain_column(part),
-                class: part.operator_class.as_ref().and_then(|name| name.0.last()?.as_ident().map(identifier)),
+                class: operator_class.as_ref().and_then(|name| name.0.last()?.as_ident().map(identifier)),
                 is_descending,
-                nulls_first: part.column.options.nulls_first.unwrap_or(is_descending),
+                nulls_first: nulls_first.unwrap_or(is_descending),
             }
         };
         Self {
-            method: create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase()),
-            parts: create.columns.iter().map(part).collect(),
-            included: create.include.iter().map(identifier).collect(),
-            condition: create.predicate.as_ref().map(bare_text),
+            method: using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase()),
+            parts: columns.iter().map(part).collect(),
+            included: include.iter().map(identifier).collect(),
+            condition: predicate.as_ref().map(bare),
         }
     }
 
+    pub fn printed(&self, print: &dyn Fn(&ast::Expr) -> Result<String, SqlError>) -> Result<IndexShape, SqlError> {
+        let part = |IndexPart { value, column, class, is_descending, nulls_first }| {
+            print(&value).map(|value| IndexPart { value, column, class, is_descending, nulls_first })
+        };
+        Ok(IndexShape {
+            method: self.method.clone(),
+            parts: self.parts.iter().cloned().map(part).collect::<Result<_, _>>()?,
+            included: self.included.clone(),
+            condition: self.condition.as_ref().map(print).transpose()?,
+        })
+    }
+}
+
+impl IndexShape {
     /// `None` for a text of an older release that is no valid SQL.
     pub fn parse(text: &str) -> Option<Self> {
         let text = format!("CREATE INDEX ON t USING {text}");
         match parse_sql(&text, &tokenize(&text).ok()?).ok()? {
-            ast::Statement::CreateIndex(create) => Some(Self::of_statement(&create)),
+            ast::Statement::CreateIndex(create) => {
+                IndexShape::of_statement(&create).printed(&|value| Ok(sql_text(value))).ok()
+            }
             _ => None,
         }
     }
@@ -78,7 +115,7 @@ impl IndexShape {
         text
     }
 
-    pub(crate) fn stored(&self) -> String {
+    pub fn stored(&self) -> String {
         let value = |part: &IndexPart| match part.column {
             Some(_) => part.value.clone(),
             None => format!("({})", part.value),

@@ -124,7 +124,8 @@ impl OnConflict {
 
 pub(super) fn target_of(insert: &ast::Insert) -> Result<WriteTarget, SqlError> {
     let ast::TableObject::TableName(name) = &insert.table else { return Err(foreign_form()) };
-    let alias = insert.table_alias.as_ref().map(|alias| identifier(&alias.alias));
+    let alias =
+        insert.table_alias.as_ref().map(|ast::TableAliasWithoutColumns { explicit: _, alias }| identifier(alias));
     Ok(WriteTarget { name: object_name(name)?, alias, is_only: false })
 }
 
@@ -134,8 +135,8 @@ fn source_of(query: ast::Query) -> Result<InsertSource, SqlError> {
         query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none() && query.locks.is_empty();
     match *query.body {
         ast::SetExpr::Query(inner) if is_plain && query.with.is_none() => source_of(*inner),
-        ast::SetExpr::Values(values) if is_plain => {
-            let rows = Values::try_new(values.rows.into_iter().map(|row| row.content).collect())?;
+        ast::SetExpr::Values(ast::Values { rows, explicit_row: _, value_keyword: _ }) if is_plain => {
+            let rows = Values::try_new(rows.into_iter().map(|row| row.content).collect())?;
             Ok(InsertSource::Values(rows.into(), query.with))
         }
         _ => Ok(InsertSource::Query(query.into())),
@@ -143,7 +144,8 @@ fn source_of(query: ast::Query) -> Result<InsertSource, SqlError> {
 }
 
 fn on_conflict(conflict: ast::OnConflict) -> Result<OnConflict, SqlError> {
-    let target = match conflict.conflict_target {
+    let ast::OnConflict { conflict_target, action } = conflict;
+    let target = match conflict_target {
         None => ConflictTarget::Any,
         Some(ast::ConflictTarget::Columns(mut parts)) => {
             let condition = parts.pop_if(|last| last.quote_style == Some(CONDITION_QUOTE));
@@ -151,7 +153,7 @@ fn on_conflict(conflict: ast::OnConflict) -> Result<OnConflict, SqlError> {
         }
         Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(object_name(&name)?.name),
     };
-    let update = match conflict.action {
+    let update = match action {
         ast::OnConflictAction::DoNothing => None,
         ast::OnConflictAction::DoUpdate(_) if target == ConflictTarget::Any => {
             let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";

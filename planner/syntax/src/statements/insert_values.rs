@@ -162,7 +162,7 @@ impl Values {
                 _ => Cell::Parameter(parameter_number(expr)?),
             },
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
-                ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(number, _), .. })
+                ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(number, _), span: _ })
                     if is_number(number.as_bytes()) =>
                 {
                     self.negative(number)
@@ -235,7 +235,7 @@ impl Values {
         });
         let Some(sql_type) = &self.casts[column] else { return Ok(Some(value)) };
         let mut cast = parse_expression(&format!("NULL::{sql_type}"))?;
-        if let ast::Expr::Cast { expr, .. } = &mut cast {
+        if let ast::Expr::Cast { expr, kind: _, data_type: _, format: _ } = &mut cast {
             **expr = value;
         }
         Ok(Some(cast))

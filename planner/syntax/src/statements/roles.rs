@@ -5,6 +5,7 @@ use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
+use crate::ignored_clauses::note_ignored;
 use crate::name::Name;
 use crate::parse::{parameter_name, set};
 use crate::routines::routine::RoutineName;
@@ -365,6 +366,7 @@ pub(crate) fn grant(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 
 fn end_of_grant(cursor: &mut Cursor) -> Result<(), SqlError> {
     if cursor.eat_words(&["granted", "by"]) {
+        note_ignored("GRANTED BY");
         role(cursor)?;
     }
     let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
@@ -431,13 +433,15 @@ fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
             other => other,
         });
     }
-    if !cursor.is_word_at(1, "to")
-        && let Some(word) = ROUTINE_WORDS.iter().find(|word| cursor.eat_word(word))
-    {
+    // A kind of object is followed by a name. Otherwise the word is the name of a table.
+    let has_kind = cursor.rest().get(1).is_some_and(|next| matches!(next.token, Token::Word(_)))
+        && !cursor.is_word_at(1, "to")
+        && !cursor.is_word_at(1, "from");
+    if has_kind && let Some(word) = ROUTINE_WORDS.iter().find(|word| cursor.eat_word(word)) {
         return list(cursor, |cursor| RoutineName::read(cursor, word).map(Target::Routine)).map(Targets::Objects);
     }
     for word in ["type", "domain", "language"] {
-        if cursor.is_word(word) && !cursor.is_word_at(1, "to") {
+        if has_kind && cursor.is_word(word) {
             // Up to TO or FROM.
             while !cursor.is_end() && !cursor.is_word("to") && !cursor.is_word("from") {
                 cursor.skip(1);
@@ -445,13 +449,13 @@ fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
             return Ok(Targets::Open);
         }
     }
-    if cursor.eat_word("schema") {
+    if has_kind && cursor.eat_word("schema") {
         return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Schema))?));
     }
-    if cursor.eat_word("database") {
+    if has_kind && cursor.eat_word("database") {
         return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Database))?));
     }
-    let class = if cursor.eat_word("sequence") { ObjectClass::Sequence } else { ObjectClass::Relation };
+    let class = if has_kind && cursor.eat_word("sequence") { ObjectClass::Sequence } else { ObjectClass::Relation };
     let _ = class == ObjectClass::Relation && cursor.eat_word("table");
     Ok(Targets::Objects(list(cursor, |cursor| Ok(Target::Relation(class, name(cursor)?)))?))
 }

@@ -8,7 +8,7 @@ use sqlparser::ast::{self, DataType, SequenceOptions};
 use sqlparser::tokenizer::Token;
 
 use crate::current_database::check_database;
-use crate::name::Name;
+use crate::name::{Name, identifier};
 use crate::statement::{CreateObject, NewObject, Statement};
 use crate::tokens::Cursor;
 use crate::trees::parse_expression;
@@ -78,7 +78,8 @@ pub(crate) fn sequence_change(cursor: &mut Cursor) -> Result<SequenceChange, Sql
 /// The integer type of `serial` and its variants; `None` for other types.
 pub(crate) fn serial_type(data_type: &DataType) -> Option<SqlType> {
     let DataType::Custom(name, arguments) = data_type else { return None };
-    match name.to_string().to_ascii_lowercase().as_str() {
+    let [name] = name.0.as_slice() else { return None };
+    match identifier(name.as_ident()?).as_str() {
         _ if !arguments.is_empty() => None,
         "smallserial" | "serial2" => Some(SqlType::Int2),
         "serial" | "serial4" => Some(SqlType::Int4),
@@ -116,7 +117,7 @@ pub(crate) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError
 
 /// Parses the owner of a sequence: `table.column`, with or without a schema, or NONE.
 pub(crate) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, SqlError> {
-    if cursor.eat_word("none") {
+    if cursor.rest().get(1).is_none_or(|next| next.token != Token::Period) && cursor.eat_word("none") {
         return Ok(None);
     }
     let mut parts = vec![cursor.identifier()?];
@@ -129,7 +130,7 @@ pub(crate) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, Sq
     }
     match <[String; 2]>::try_from(parts) {
         Ok([schema, name]) => Ok(Some((Name { schema: Some(schema), name }, column))),
-        Err(parts) => match parts.into_iter().next() {
+        Err(mut parts) => match parts.pop().filter(|_| parts.is_empty()) {
             Some(name) => Ok(Some((Name { schema: None, name }, column))),
             None => Err(SqlError::new(SYNTAX_ERROR, "invalid OWNED BY option")
                 .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")),

@@ -13,6 +13,7 @@ use meridian_proto::time::US_PER_DAY;
 use sqlparser::tokenizer::Token;
 
 use super::compression_settings::{Definition, boolean, column_list, definitions, invalid, usual_name, value};
+use crate::ignored_clauses::ignore;
 use crate::tokens::Cursor;
 
 const NAMES: [&str; 7] = [
@@ -40,7 +41,9 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
         return Ok(options);
     }
     cursor.expect(&Token::LParen)?;
-    for Definition { namespace, name, value } in definitions(cursor)?.into_iter().filter(|of| !of.tunes_heap()) {
+    let written = definitions(cursor)?;
+    ignore(&[(written.iter().any(Definition::tunes_heap), "a storage parameter")]);
+    for Definition { namespace, name, value } in written.into_iter().filter(|option| !option.tunes_heap()) {
         // pg_dump quotes namespace and name as one identifier.
         if namespace.is_none() && name == "timescaledb.hypertable" {
             options.insert(DUMPED.to_owned(), String::new());

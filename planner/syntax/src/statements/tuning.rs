@@ -1,12 +1,15 @@
 //! Statements and clauses that tune PostgreSQL's heaps, statistics and replication. They change no result, and are
-//! accepted without effect.
+//! ignored with a notice.
 
 use std::borrow::Cow;
 
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use crate::ignored_clauses::note_ignored;
 use crate::tokens::Cursor;
+
+const TUNING: &str = "tuning of storage, statistics or replication";
 
 /// The tag of a whole statement that has nothing to do. All that was acknowledged is on the disks already.
 pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
@@ -15,7 +18,7 @@ pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
     }
     let tags = [("create", "CREATE STATISTICS"), ("alter", "ALTER STATISTICS"), ("drop", "DROP STATISTICS")];
     let found = tags.into_iter().find(|(verb, _)| cursor.is_word(verb) && cursor.is_word_at(1, "statistics"));
-    found.map(|(_, tag)| tag)
+    found.map(|(_, tag)| tag).inspect(|tag| note_ignored(tag))
 }
 
 /// The tokens of a statement without `USING INDEX TABLESPACE name`.
@@ -27,7 +30,9 @@ pub(crate) fn without_index_tablespaces(tokens: &[TokenWithSpan]) -> Cow<'_, [To
     }
     let mut kept = Vec::with_capacity(tokens.len());
     while let Some(token) = cursor.rest().first() {
-        if !cursor.eat_words(&WORDS) {
+        if cursor.eat_words(&WORDS) {
+            note_ignored("TABLESPACE");
+        } else {
             kept.push(token.clone());
         }
         cursor.skip(1);
@@ -72,6 +77,7 @@ pub(crate) fn tuning_action(cursor: &mut Cursor) -> Result<Option<Option<String>
     } else if !whole.into_iter().any(|words| cursor.eat_words(words)) {
         return Ok(None);
     }
+    note_ignored(TUNING);
     cursor.expect_end().map(|()| Some(column))
 }
 
@@ -93,6 +99,7 @@ pub(crate) fn skips_options(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if !(has_list && (cursor.is_word("set") || cursor.is_word("reset"))) {
         return Ok(false);
     }
+    note_ignored(TUNING);
     cursor.skip(2);
     cursor.up_to_close().map(|_| true)
 }

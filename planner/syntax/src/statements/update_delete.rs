@@ -35,7 +35,21 @@ pub struct WriteTarget {
 
 impl WriteTarget {
     pub fn of_factor(factor: &ast::TableFactor) -> Result<Self, SqlError> {
-        let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Err(foreign_form()) };
+        let ast::TableFactor::Table {
+            name,
+            alias,
+            args: None,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            sample: _,
+            index_hints: _,
+        } = factor
+        else {
+            return Err(foreign_form());
+        };
         let alias = alias.as_ref().map(|alias| identifier(&alias.name));
         Ok(Self { name: object_name(name)?, alias, is_only: is_only(factor) })
     }
@@ -49,25 +63,48 @@ impl WriteTarget {
 impl<'a> ChangeClauses<'a> {
     pub fn try_new(statement: &'a ast::Statement) -> Result<Self, SqlError> {
         match statement {
-            ast::Statement::Update(update) => Ok(Self {
-                target: only_table(std::slice::from_ref(&update.table))?,
-                from: match &update.from {
+            ast::Statement::Update(ast::Update {
+                table,
+                assignments,
+                from,
+                selection,
+                returning,
+                update_token: _,
+                optimizer_hints: _,
+                output: _,
+                or: _,
+                order_by: _,
+                limit: _,
+            }) => Ok(Self {
+                target: only_table(std::slice::from_ref(table))?,
+                from: match from {
                     None => &[],
                     Some(ast::UpdateTableFromKind::AfterSet(from)) => from,
                     Some(ast::UpdateTableFromKind::BeforeSet(_)) => return Err(foreign_form()),
                 },
-                condition: update.selection.as_ref(),
-                assignments: Some(&update.assignments),
-                returning: update.returning.as_deref(),
+                condition: selection.as_ref(),
+                assignments: Some(assignments),
+                returning: returning.as_deref(),
             }),
-            ast::Statement::Delete(delete) => {
-                let (ast::FromTable::WithFromKeyword(tables) | ast::FromTable::WithoutKeyword(tables)) = &delete.from;
+            ast::Statement::Delete(ast::Delete {
+                from,
+                using,
+                selection,
+                returning,
+                delete_token: _,
+                optimizer_hints: _,
+                tables: _,
+                output: _,
+                order_by: _,
+                limit: _,
+            }) => {
+                let (ast::FromTable::WithFromKeyword(tables) | ast::FromTable::WithoutKeyword(tables)) = from;
                 Ok(Self {
                     target: only_table(tables)?,
-                    from: delete.using.as_deref().unwrap_or_default(),
-                    condition: delete.selection.as_ref(),
+                    from: using.as_deref().unwrap_or_default(),
+                    condition: selection.as_ref(),
                     assignments: None,
-                    returning: delete.returning.as_deref(),
+                    returning: returning.as_deref(),
                 })
             }
             _ => Err(foreign_form()),
@@ -77,7 +114,7 @@ impl<'a> ChangeClauses<'a> {
 
 fn only_table(tables: &[ast::TableWithJoins]) -> Result<WriteTarget, SqlError> {
     match tables {
-        [table] if table.joins.is_empty() => WriteTarget::of_factor(&table.relation),
+        [ast::TableWithJoins { relation, joins }] if joins.is_empty() => WriteTarget::of_factor(relation),
         _ => Err(foreign_form()),
     }
 }
@@ -91,15 +128,17 @@ pub(crate) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let ast::Statement::Truncate(truncate) = parse_sql(cursor.text, cursor.rest())? else {
         return Err(cursor.error());
     };
-    let names = truncate.table_names.iter().map(|target| object_name(&target.name)).collect::<Result<_, _>>()?;
-    let only = truncate.table_names.iter().filter(|target| target.only).map(|target| object_name(&target.name));
-    let cascade = truncate.cascade == Some(ast::CascadeOption::Cascade);
-    Ok(Statement::Truncate {
-        names,
-        only: only.collect::<Result<_, _>>()?,
-        cascade,
-        restarts: truncate.identity == Some(ast::TruncateIdentityOption::Restart),
-    })
+    let ast::Truncate { table_names, identity, cascade, partitions: _, table: _, if_exists: _, on_cluster: _ } =
+        truncate;
+    let mut names = Vec::new();
+    let mut only = Vec::new();
+    for ast::TruncateTableTarget { name, only: is_only, has_asterisk: _ } in table_names {
+        let name = object_name(&name)?;
+        only.extend(is_only.then(|| name.clone()));
+        names.push(name);
+    }
+    let cascade = cascade == Some(ast::CascadeOption::Cascade);
+    Ok(Statement::Truncate { names, only, cascade, restarts: identity == Some(ast::TruncateIdentityOption::Restart) })
 }
 
 /// The number of a parameter, counted from 1.

@@ -1,23 +1,30 @@
 //! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so these statements have
 //! no options.
 
+use std::sync::Arc;
+
 use meridian_planner_base::error::SqlError;
+use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
+use super::create_table::column_names;
+use crate::ignored_clauses::ignore;
 use crate::name::Name;
 use crate::statement::Statement;
-use crate::tokens::{Cursor, slice};
+use crate::tokens::Cursor;
+use crate::trees::columns_query;
 
 /// `{VACUUM | ANALYZE} [(options) | FULL FREEZE VERBOSE ANALYZE] [table [(columns)], ...]`
 pub(crate) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let tag = if cursor.is_word("vacuum") { "VACUUM" } else { "ANALYZE" };
     cursor.skip(1);
     if cursor.eat(&Token::LParen) {
-        cursor.up_to_close()?;
+        let mut options = Cursor::new(cursor.text, cursor.up_to_close()?);
+        options.eat_word("analyze");
+        ignore(&[(!options.is_end(), "an option of VACUUM or ANALYZE")]);
     }
-    for option in ["full", "freeze", "verbose", "analyze", "analyse"] {
-        let _ = cursor.eat_word(option);
-    }
+    ignore(&["FULL", "FREEZE", "VERBOSE"].map(|option| (cursor.eat_word(option), option)));
+    let _ = cursor.eat_word("analyze") || cursor.eat_word("analyse");
     let mut queries = Vec::new();
     while !cursor.is_end() && (queries.is_empty() || cursor.eat(&Token::Comma)) {
         queries.push(query_of_table(cursor)?);
@@ -51,11 +58,10 @@ pub(crate) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Reads a table with its columns, and returns a query that names them.
-fn query_of_table(cursor: &mut Cursor) -> Result<(Name, String), SqlError> {
-    let before = cursor.rest();
+fn query_of_table(cursor: &mut Cursor) -> Result<(Name, Arc<ast::Query>), SqlError> {
     let (schema, name) = cursor.qualified()?;
-    let table = slice(cursor.text, &before[0], &before[before.len() - cursor.rest().len() - 1]);
-    let columns = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let columns = columns.first().zip(columns.last()).map_or("1", |(first, last)| slice(cursor.text, first, last));
-    Ok((Name { schema, name }, format!("SELECT {columns} FROM {table}")))
+    let table = Name { schema, name };
+    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let query = columns_query(&table, &column_names(&mut Cursor::new(cursor.text, list))?)?;
+    Ok((table, query))
 }

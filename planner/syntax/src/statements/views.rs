@@ -9,7 +9,6 @@ use super::alter_table::{TableAction, TableChange};
 use super::compression_settings::{Definition, boolean, definitions, invalid};
 use super::create_table::{column_names, placed};
 use crate::name::Name;
-use crate::printing::sql_text;
 use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
 use crate::tokens::Cursor;
 use crate::trees::parse_query;
@@ -36,7 +35,7 @@ pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError>
     let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
     cursor.expect_word("as")?;
     let (tokens, check_option) = split_check_option(cursor.rest());
-    let query = sql_text(parse_query(cursor.text, tokens)?.as_ref());
+    let query = parse_query(cursor.text, tokens)?;
     written.extend(check_option);
     let options = changed_options(&ViewOptions::default(), &assignments(written)?);
     let (name, kind) = (placed(Name { schema, name }, is_temporary)?, NewObject::View { query, columns, options });

@@ -143,7 +143,8 @@ fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) 
 
 /// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.
 fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerprint> {
-    let tokens = cursor.rest();
+    // A tree that no client has written has no key.
+    let tokens = Some(cursor.rest()).filter(|tokens| !tokens.is_empty())?;
     let mut words = (0..tokens.len()).filter(|at| ends_with_returning && cursor.is_word_at(*at, "returning"));
     // Of several such words, any may be the label of a column.
     let end = words.next().filter(|_| words.next().is_none()).unwrap_or(tokens.len());
@@ -178,7 +179,7 @@ impl OperationSearch {
     /// A name may turn out to mean a CTE. A table of that name then has a weak lock that it does not need.
     fn note_locked(&mut self, from: &ast::TableWithJoins, locks: &[ast::LockClause]) {
         for factor in std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)) {
-            if let ast::TableFactor::NestedJoin { table_with_joins, .. } = factor {
+            if let ast::TableFactor::NestedJoin { table_with_joins, alias: _ } = factor {
                 self.note_locked(table_with_joins, locks);
             } else if let Ok(table) = WriteTarget::of_factor(factor)
                 && locks.iter().any(|lock| applies_to(lock, table.visible_name()))

@@ -36,8 +36,6 @@ SELECT enum_range(l, NULL), enum_range(NULL, l), enum_range('high', l) FROM unne
 --> error 0A000
 --! CREATE OR REPLACE RULE quiet AS ON DELETE TO levels DO INSTEAD NOTHING;
 --> error 0A000
---! SELECT 1 AS U&"\0061";
---> error 0A000
 --! SELECT 1 FETCH FIRST (1 + 1) ROWS ONLY;
 --> error 0A000
 --! SELECT * FROM jsonb_to_record('{}') AS (a int);

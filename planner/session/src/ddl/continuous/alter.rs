@@ -11,7 +11,7 @@ use meridian_planner_logical::bucketed::BucketedQuery;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions, ObjectChange};
 use meridian_planner_syntax::statements::alter_table::TableAction;
-use meridian_planner_syntax::statements::constraints::SpecKind;
+use meridian_planner_syntax::statements::constraints::WrittenConstraint;
 use meridian_planner_syntax::statements::continuous::AggregateChange;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
@@ -114,7 +114,7 @@ impl Session {
 }
 
 fn is_plain_index(action: &TableAction) -> bool {
-    matches!(action, TableAction::AddIndex { spec, .. } if matches!(spec.kind, SpecKind::Index(_)))
+    matches!(action, TableAction::AddIndex { index: WrittenConstraint::Index { is_unique: false, .. }, .. })
 }
 
 /// Without options of its own, an aggregate is segmented by the keys of its groups and ordered by its bucket.

@@ -11,15 +11,14 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::continuous::{literal, time_column};
-use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::printing::sql_text;
-use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::{ChunkInterval, CreateTable, HypertableCall};
 use meridian_planner_syntax::statements::continuous::{NewAggregate, Refresh};
-use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
+use meridian_planner_syntax::trees::{generated_expression, parse_query_text};
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Bucketing, Continuous, INTERNAL, Progress};
 use meridian_proto::object::{Object, ObjectKind, View, ViewOptions};
@@ -32,7 +31,6 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::create_table::{columns_for, defined};
-use crate::routines::qualify_calls;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
@@ -129,11 +127,7 @@ impl Design {
         let query = query.finish(&call, &spelling)?;
         let mut columns = columns_for(planning.query(&query)?.columns, &new.columns)?;
         columns[bucket].not_null = true;
-        let mut query = map_relations(&planning.query_with_fixed_times(&sql_text(&query))?, &mut |read| {
-            let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
-            Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
-        })?;
-        qualify_calls(catalog, &mut query);
+        let query = DefinitionPrinter::new(planning, catalog).query(&query)?;
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source, chunk_interval: new.chunk_interval })
     }
 
@@ -224,7 +218,11 @@ fn constant_arguments(
     planning: &Planning,
 ) -> Result<Vec<ScalarValue>, SqlError> {
     let variable = || SqlError::unsupported("only immutable expressions allowed in time bucket function");
-    let query = parse_query_text(&format!("SELECT {call} FROM {} {}", path(source), quote_identifier(&joined.alias)))?;
+    let rows = format!("SELECT * FROM {} {}", path(source), quote_identifier(&joined.alias));
+    let mut query = Arc::unwrap_or_clone(parse_query_text(&rows)?);
+    if let ast::SetExpr::Select(select) = query.body.as_mut() {
+        select.projection = vec![ast::SelectItem::UnnamedExpr(call.clone())];
+    }
     let plan = planning.query(&query).map_err(|_| variable())?.plan;
     let Some(mut call) = first_call(&plan) else { return Err(variable()) };
     call.args.remove(1);
@@ -276,7 +274,7 @@ fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<Bucketing, 
 fn spelt_out(arguments: &[ScalarValue], joined: &Joined, time: &Column) -> Result<ast::Expr, SqlError> {
     let mut texts = arguments.iter().map(literal).collect::<Result<Vec<_>, _>>()?;
     texts.insert(1, format!("{}.{}", quote_identifier(&joined.alias), quote_identifier(&time.name)));
-    parse_expression(&format!("time_bucket({})", texts.join(", ")))
+    generated_expression(&format!("time_bucket({})", texts.join(", ")))
 }
 
 /// Buckets over another aggregate must consist of whole buckets of that one.

@@ -18,6 +18,7 @@ use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
+use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::dml::update_delete::{hashes_of_rows, whole_rows};
@@ -48,7 +49,7 @@ impl Session {
         stamp: StatementStamp,
         cancel: &CancellationToken,
     ) -> Result<Written, SqlError> {
-        let (table, stored_rows) = (&aggregate.materialization, aggregate.stored_rows(range)?);
+        let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(range)?)?);
         let memory = MemoryConsumer::new("refresh").register(&self.gateway.runtime.memory_pool);
         let (mut stored, mut written) = (HashMap::<u128, Copies>::new(), Written::default());
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
@@ -81,14 +82,13 @@ impl Session {
     async fn rows_for(
         &self,
         table: &Arc<Table>,
-        query: &str,
+        query: &ast::Query,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
         let plan = {
             let (planning, all) = (self.planning(catalog), Vec::from_iter(&table.schema.columns));
-            planning
-                .optimize(planning.assigned(parse_query_text(query)?.as_ref(), Assignment::to(Clause::Select, &all))?)?
+            planning.optimize(planning.assigned(query, Assignment::to(Clause::Select, &all))?)?
         };
         let (rows, table) = (start(self.physical(&plan, cancel).await?, &self.gateway, cancel)?, Arc::clone(table));
         Ok(rows.map(move |batch| batch.and_then(|of| whole_rows(&table, of.columns().to_vec(), of.num_rows()))).boxed())

@@ -13,12 +13,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::system::Spelling;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_logical::spool::{StoredRows, in_memory, numbered_fields};
 use meridian_planner_physical::rules::distribute;
-use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::constraints::{conjuncts, normalized};
 use meridian_planner_syntax::statements::insert::ConflictTarget;
 use meridian_planner_syntax::trees::parse_expression;
@@ -31,7 +31,6 @@ use super::ConstraintChecker;
 use crate::ddl::constraints::keys_of;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
-use crate::routines::qualify_calls;
 use crate::session::Session;
 use crate::stream::{cancellable, start};
 
@@ -213,9 +212,9 @@ fn arbiters(
                 // A key is stored with its times, types and functions as its own session has read them.
                 let to = Assignment::to(Clause::Argument, &[]);
                 let fixed = |text: &String| {
-                    let mut text = catalog.with_type_paths(&sql_text(&parse_expression(text)?));
-                    qualify_calls(catalog, &mut text);
-                    planning.value_with_fixed_times(&text, table, to).map_err(|_| missing.clone())
+                    DefinitionPrinter::new(planning, catalog)
+                        .expression(&parse_expression(text)?, table, to)
+                        .map_err(|_| missing.clone())
                 };
                 let parts = parts.iter().map(fixed).collect::<Result<Vec<_>, _>>()?;
                 // A dump spells a key with all its casts.

@@ -1,0 +1,200 @@
+//! Writes the SQL that the catalog stores for a new view, default, check or index. The client's tree is bound first, so
+//! the SQL names the same objects and constants under any search path, time zone and date style.
+//!
+//! A table's expression keeps its written form. ALTER COLUMN TYPE and ON CONFLICT read it without added casts.
+
+use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::print::{relation_constants, time_constants};
+use meridian_planner_binder::registry::{Implementation, Volatility};
+use meridian_planner_binder::tree::{Node, Query};
+use meridian_planner_logical::plan::{Assignment, Planning, is_built_in};
+use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::own_columns::unqualify_expression;
+use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::qualifying::{SchemaLookup, qualify};
+use meridian_planner_syntax::routines::qualified;
+use meridian_planner_syntax::statements::columns::ColumnValue;
+use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
+use meridian_planner_syntax::statements::indexes::IndexShape;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::{Generated, GeneratedKind, Key};
+use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, UNDEFINED_COLUMN};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
+
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
+
+pub struct DefinitionPrinter<'a> {
+    planning: &'a Planning<'a>,
+    catalog: &'a StatementCatalog,
+}
+
+impl<'a> DefinitionPrinter<'a> {
+    /// `planning` and `catalog` are those of the defining statement.
+    pub fn new(planning: &'a Planning<'a>, catalog: &'a StatementCatalog) -> Self {
+        Self { planning, catalog }
+    }
+
+    /// A view is printed from its bound query, which fixes the meaning of `*` and of bare columns. `reader` binds as
+    /// the view's readers will. A query that has no such spelling keeps its written form.
+    pub fn view(&self, written: &ast::Query, reader: &Planning<'_>) -> Result<String, SqlError> {
+        let query = self.qualified(written, &self.planning.bind(written)?, None)?;
+        Ok(reader.printed(&self.planning.bind(&query)?, None).unwrap_or_else(|| sql_text(&query)))
+    }
+
+    /// A query in its written form, as a continuous aggregate needs it.
+    pub fn query(&self, written: &ast::Query) -> Result<String, SqlError> {
+        Ok(sql_text(&self.qualified(written, &self.planning.bind(written)?, None)?))
+    }
+
+    /// An expression over the rows of a table. That of a key or a generated column must be immutable.
+    pub fn expression(&self, written: &ast::Expr, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
+        let bound = self.planning.bind_value(written, table, to)?;
+        let is_immutable = bound.targets.iter().all(|value| value.volatility() == Volatility::Immutable);
+        let message = match to.clause {
+            Clause::Generation if !is_immutable => "generation expression is not immutable",
+            Clause::IndexExpression if !is_immutable => "functions in index expression must be marked IMMUTABLE",
+            _ => return self.bound_expression(written, &bound, table),
+        };
+        Err(SqlError::new(INVALID_OBJECT_DEFINITION, message))
+    }
+
+    /// Gives a column its default or its generation expression.
+    pub fn set_value(&self, table: &mut Table, column: &str, value: &ColumnValue) -> Result<(), SqlError> {
+        let position = position_of(table, column)?;
+        let column = &table.schema.columns[position];
+        match value {
+            ColumnValue::Default(written) => {
+                let text = self.expression(written, table, Assignment::to(Clause::Default, &[column]))?;
+                table.schema.columns[position].default = Some(text);
+            }
+            ColumnValue::Generated(written) => {
+                let text = self.expression(written, table, Assignment::to(Clause::Generation, &[column]))?;
+                table.generated.push(Generated { column: column.id, kind: GeneratedKind::Stored(text) });
+            }
+        }
+        Ok(())
+    }
+
+    pub fn constraint(&self, written: &WrittenConstraint, table: &Table) -> Result<ConstraintSpec, SqlError> {
+        match written {
+            WrittenConstraint::OfColumns(spec) => Ok(spec.clone()),
+            WrittenConstraint::Check { name, condition } => {
+                let kind = SpecKind::Check(self.expression(condition, table, Assignment::to(Clause::Check, &[]))?);
+                let columns = columns_in(condition).into_iter().filter(|name| table.schema.position(name).is_some());
+                Ok(ConstraintSpec { name: name.clone(), columns: columns.collect(), kind })
+            }
+            WrittenConstraint::Index { name, shape, is_unique, nulls_equal } => {
+                shape.included.iter().try_for_each(|column| position_of(table, column).map(drop))?;
+                let kind = if *is_unique {
+                    SpecKind::Key(self.key(shape, *nulls_equal, table)?)
+                } else {
+                    SpecKind::Index(shape.printed(&|value| self.unevaluated(value, table))?.stored())
+                };
+                let columns = shape.parts.iter().filter_map(|part| part.column.clone()).collect();
+                Ok(ConstraintSpec { name: name.clone(), columns, kind })
+            }
+        }
+    }
+
+    fn key(&self, shape: &IndexShape<ast::Expr>, nulls_equal: bool, table: &Table) -> Result<Key, SqlError> {
+        let shape =
+            shape.printed(&|value| self.expression(value, table, Assignment::to(Clause::IndexExpression, &[])))?;
+        let is_computed = shape.parts.iter().any(|part| part.column.is_none());
+        let parts = shape.parts.into_iter().filter(|_| is_computed).map(|part| part.value).collect();
+        Ok(Key { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
+    }
+
+    /// An expression of an index that is not unique. It is never evaluated, so it may call functions that are missing.
+    fn unevaluated(&self, written: &ast::Expr, table: &Table) -> Result<String, SqlError> {
+        match self.planning.bind_value(written, table, Assignment::to(Clause::IndexExpression, &[])) {
+            Err(error) if error.sqlstate == UNDEFINED_COLUMN => Err(error),
+            bound => self.bound_expression(written, &bound.unwrap_or_default(), table),
+        }
+    }
+
+    fn bound_expression(&self, written: &ast::Expr, bound: &Query, table: &Table) -> Result<String, SqlError> {
+        let mut tree = self.qualified(written, bound, Some(table))?;
+        unqualify_expression(&mut tree, &table.name, &table.schema);
+        Ok(sql_text(&tree))
+    }
+
+    fn qualified<T>(&self, written: &T, bound: &Query, table: Option<&Table>) -> Result<T, SqlError>
+    where
+        T: Clone + ast::Visit + ast::VisitMut,
+    {
+        let mut literals = time_constants(bound);
+        for (place, text) in relation_constants(bound) {
+            // A view has its own search path, on which a late lookup would not find the relation.
+            if table.is_none() || !is_cast_to_text(written, place) {
+                literals.extend(self.relation_path(&text, table).map(|path| (place, path)));
+            }
+        }
+        let mut tree = written.clone();
+        qualify(&mut tree, &SessionSchemas { catalog: self.catalog, calls: routine_calls(bound) }, &literals)?;
+        Ok(tree)
+    }
+
+    /// The path for a literal such as that of `nextval('s')`; `None` if it has a schema or names nothing.
+    fn relation_path(&self, literal: &str, table: Option<&Table>) -> Option<String> {
+        let name = Name::parse(literal).ok().filter(|name| name.schema.is_none())?;
+        if let Some(namespace) = self.catalog.namespace_of(&name) {
+            return Some(qualified(namespace, &name.name));
+        }
+        // The catalog lacks a new table, and the sequences that its serial columns name.
+        let table = table?;
+        let path = qualified(&table.namespace, &name.name);
+        let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_deref());
+        (name.name == table.name || defaults.any(|text| relation_literals(text).contains(&path))).then_some(path)
+    }
+}
+
+struct SessionSchemas<'a> {
+    catalog: &'a StatementCatalog,
+    calls: Vec<(Place, Name)>,
+}
+
+impl SchemaLookup for SessionSchemas<'_> {
+    fn of_relation(&self, name: &Name) -> Option<String> {
+        self.catalog.namespace_of(name).filter(|namespace| *namespace != PUBLIC).map(str::to_owned)
+    }
+
+    fn of_type(&self, name: &Name) -> Option<String> {
+        self.catalog.namespace_of(name).map(str::to_owned)
+    }
+
+    fn of_function(&self, name: &Name, span: Span) -> Option<String> {
+        let calls = || self.calls.iter().filter(|(_, called)| called.name == name.name);
+        if let Some((_, called)) = calls().find(|(place, _)| starts_at(span, *place)) {
+            return called.schema.clone();
+        }
+        // The binder keeps only the first of two equal aggregates or sort keys.
+        let schema = calls().find_map(|(_, called)| called.schema.clone());
+        schema
+            .or_else(|| Some(self.catalog.routines(name).first()?.namespace.clone()))
+            .filter(|_| !is_built_in(&name.name))
+    }
+}
+
+/// The users' routines that the binder has chosen, with the places of their calls.
+fn routine_calls(query: &Query) -> Vec<(Place, Name)> {
+    let mut calls = Vec::new();
+    query.any(&mut |part, _| {
+        if let (Node::Call(call), Some(place)) = (&part.node, part.place)
+            && matches!(call.function.implementation, Implementation::Routine(_))
+        {
+            calls.push((place, Name { schema: call.function.schema.clone(), name: call.function.name.clone() }));
+        }
+        false
+    });
+    calls
+}
+
+fn position_of(table: &Table, column: &str) -> Result<usize, SqlError> {
+    table
+        .schema
+        .position(column)
+        .ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{column}\" does not exist")))
+}
