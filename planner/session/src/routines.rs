@@ -15,7 +15,6 @@ mod dependents;
 mod define;
 mod define_trigger;
 
-pub(crate) use self::dependents::qualify_calls;
 pub(crate) use self::executor::RoutineExecutor;
 pub(crate) use self::invoke::describe_code;
 pub(crate) use self::state::Code;
