@@ -11,6 +11,7 @@ pub mod registry;
 pub mod tree;
 mod repeatable;
 pub mod output;
+pub mod session_calls;
 pub mod statement;
 pub mod table_columns;
 pub mod catalog;

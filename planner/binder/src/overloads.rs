@@ -246,7 +246,7 @@ impl<'a> Candidate<'a> {
                 Pattern::Exact(wanted) if is_spread(at) => wanted.clone().array(),
                 Pattern::Exact(wanted) => wanted.clone(),
                 Pattern::Any if is_spread(at) => of.element().map(|_| of.clone())?,
-                Pattern::Any => of.clone(),
+                Pattern::Any | Pattern::Width => of.clone(),
                 Pattern::NonArray | Pattern::CompatibleNonArray if of.element().is_some() => return None,
                 Pattern::Enum if !matches!(element, Type::Enum(_)) => return None,
                 Pattern::Element | Pattern::NonArray | Pattern::Enum => element.clone(),
@@ -288,7 +288,7 @@ fn result_type(pattern: &Pattern, element: Type, compatible: Type, arguments: &[
         Pattern::Innermost => element.innermost().clone(),
         Pattern::Numbered => Type::record(vec![Field::new("x", element), Field::new("n", Type::Int4)]),
         Pattern::Record => Type::record(Vec::new()),
-        Pattern::Any | Pattern::Object | Pattern::Zone | Pattern::Derived => Type::Unknown,
+        Pattern::Any | Pattern::Object | Pattern::Zone | Pattern::Width | Pattern::Derived => Type::Unknown,
         Pattern::Row(fields) => {
             let field = |(name, pattern): &(String, Pattern)| {
                 Some(Field::new(name, result_type(pattern, element.clone(), compatible.clone(), arguments)?))

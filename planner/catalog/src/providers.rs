@@ -7,7 +7,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::registry::{self, Function};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
@@ -121,7 +121,15 @@ impl Relations for StatementCatalog {
 
     fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
         let callees = self.callees(name, false)?;
-        let enums = if callees.is_empty() { Enums::default() } else { self.enums() };
+        if callees.is_empty() {
+            // Scripts name the schema into which they have installed TimescaleDB, which may be any.
+            return Ok(registry::find(&name.name)
+                .iter()
+                .filter(|function| function.runs_in_session())
+                .cloned()
+                .collect());
+        }
+        let enums = self.enums();
         Ok(callees.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 

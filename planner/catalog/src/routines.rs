@@ -4,6 +4,6 @@
 
 pub mod datum;
 pub mod callee;
-mod dimension_calls;
+pub mod hypertable_arguments;
 pub mod lookup;
 pub mod function;

@@ -10,14 +10,12 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use crate::query::columns::{call_columns, computed_columns};
 use crate::query::explain::plan_column;
 use crate::routines::{RoutineExecutor, describe_code};
 use crate::session::Session;
@@ -55,7 +53,9 @@ impl Session {
             }
             Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
             Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
-            Statement::ComputedCall(call) => Box::pin(self.computed_call(call, parameters, cancel)).await,
+            Statement::HypertableQuery { query, .. } => {
+                Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
+            }
             Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
             Statement::AlterCompression(alter) => Box::pin(self.set_compression(alter, cancel)).await,
             Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
@@ -196,7 +196,7 @@ impl Session {
     ) -> Result<Described, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
-            Statement::Query(query) => {
+            Statement::Query(query) | Statement::HypertableQuery { query, .. } => {
                 let (parameters, columns) = self.describe_prepared(query, known).await?;
                 (parameters, Some(columns))
             }
@@ -228,14 +228,6 @@ impl Session {
                 (plain, Some(show_columns(name)))
             }
             Statement::ShowAll => (plain, Some(show_all_columns())),
-            Statement::CreateHypertable(call) => {
-                (plain, Some(call_columns(call.function, call.as_table, call.generalized)))
-            }
-            Statement::ChangeSpace(call) => (plain, Some(call_columns(call.function, call.as_table, call.generalized))),
-            Statement::ComputedCall(call) => {
-                let query = parse_query_text(call.query.as_deref().unwrap_or("SELECT 1"))?;
-                (self.describe_query(&query, known).await?.0, Some(computed_columns(call)?.1))
-            }
             Statement::Refused(error) => return Err(error.clone()),
             _ => (plain, None),
         })

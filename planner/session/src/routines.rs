@@ -8,6 +8,7 @@ mod executor;
 mod host;
 mod distributed;
 mod invoke;
+mod hypertable_calls;
 mod reach;
 mod triggers;
 mod overloads;

@@ -221,9 +221,6 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         ast::Statement::Query(query) => query,
         _ => return Err(cursor.error()),
     };
-    if let Some(call) = find_call(&query) {
-        return call;
-    }
     if let ast::SetExpr::Select(select) = query.body.as_ref()
         && let Some(ast::SelectInto { temporary, unlogged, table: _, targets }) = &select.into
     {
@@ -246,6 +243,9 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if writes::writes_or_locks(&query) {
         return writes::classify(ast::Statement::Query(query), cursor);
+    }
+    if let Some(call) = find_call(&query) {
+        return Ok(call);
     }
     // A query with a cached plan is not parsed, so it would get no notice, and no error in another database.
     if has_ignored() || !written_databases(&*query, cursor.rest()).is_empty() {
@@ -627,7 +627,7 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 | Statement::Merge(_)
                 | Statement::Steps(_)
                 | Statement::Insert(_)
-                | Statement::ComputedCall(_)
+                | Statement::HypertableQuery { .. }
                 | Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement }),
                 _ => Err(cursor.error()),
             }

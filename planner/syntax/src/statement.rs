@@ -67,7 +67,13 @@ pub enum Statement {
     },
     CreateHypertable(Arc<HypertableCall>),
     ChangeSpace(Arc<SpaceCall>),
-    ComputedCall(Arc<ComputedCall>),
+    /// A query that calls `create_hypertable` or its kin. Each call becomes one of the two statements above.
+    HypertableQuery {
+        function: &'static str,
+        query: Query,
+        /// Whether the query can still fail after a call.
+        needs_transaction: bool,
+    },
     Continuous(Arc<ContinuousStatement>),
     /// `SET (timescaledb.compress ...)`.
     AlterCompression(Arc<AlterCompression>),
@@ -459,10 +465,8 @@ pub struct CompressionOptions {
 /// A call of `create_hypertable` or `create_distributed_hypertable`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HypertableCall {
-    /// Name of the function, which is also the name of the result's column.
+    /// Name of the called function.
     pub function: &'static str,
-    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
-    pub as_table: bool,
     /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
     pub generalized: bool,
     pub table: Name,
@@ -477,29 +481,10 @@ pub struct HypertableCall {
     pub create_default_indexes: bool,
 }
 
-/// A [`HypertableCall`] or a [`SpaceCall`] with computed arguments, or with a choice of result columns.
-#[derive(Clone, Debug)]
-pub struct ComputedCall {
-    pub function: &'static str,
-    pub as_table: bool,
-    pub generalized: bool,
-    /// Result columns; empty for all.
-    pub selected: Vec<String>,
-    pub arguments: Vec<ast::FunctionArg>,
-    /// Query for the computed arguments, as texts. The call is made once for each row.
-    pub query: Option<String>,
-    /// Whether the query has FROM, and so may have several rows.
-    pub is_repeated: bool,
-    /// The value that WHERE demands of the column `created`.
-    pub created: Option<bool>,
-}
-
 /// A call of `add_dimension` or `set_number_partitions`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceCall {
     pub function: &'static str,
-    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
-    pub as_table: bool,
     /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
     pub generalized: bool,
     pub table: Name,

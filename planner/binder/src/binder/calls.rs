@@ -193,6 +193,12 @@ impl Binder<'_> {
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
             let value = match (&value.node, wanted) {
+                // Digits in quotes are seconds. Those of a driver's string parameter are a number.
+                (Node::Literal(Some(_)), _)
+                    if function.parameters[*place].of == Pattern::Width && self.has_no_client_parameters() =>
+                {
+                    self.implicit(value, &Type::Interval)?
+                }
                 (Node::Literal(_), Type::Unknown) => value,
                 (_, Type::Record(_)) if value.of == *wanted => self.known(value)?,
                 (_, Type::Unknown) => self.known(value)?,
@@ -225,6 +231,10 @@ impl Binder<'_> {
             arguments.iter().find(|value| is_padded(&value.of) && is_padded(&instance.result)).and_then(|of| of.typmod);
         let body = self.body_of(&function, &arguments, &instance.result)?;
         Ok(Expr { typmod, ..Expr::new(Node::Call(Call { function, arguments, places, body }), instance.result) })
+    }
+
+    fn has_no_client_parameters(&self) -> bool {
+        self.parameters.all.is_empty() || self.parameters.variables.is_some()
     }
 
     fn add_defaults(&mut self, function: &Function, placed: &mut Vec<(usize, Expr)>) -> Result<()> {

@@ -70,7 +70,12 @@ impl Binder<'_> {
     pub(super) fn operator(&mut self, symbol: &str, operands: Vec<Expr>) -> Result<Expr> {
         let place = operands.first().and_then(|first| first.place);
         let arguments = Arguments { values: operands, ..Arguments::default() };
-        let (candidate, instance) = resolve(symbol, &arguments)?;
+        let (candidate, instance) = match resolve(symbol, &arguments) {
+            Err(error) if let Some(strings) = self.with_records_as_text(&arguments)? => {
+                return self.operator(symbol, strings.values).map_err(|_| error);
+            }
+            resolved => resolved?,
+        };
         Ok(Expr { place, ..self.apply(&candidate, instance, arguments)? })
     }
 

@@ -13,7 +13,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
 use super::clause::Clause;
-use super::literals::integer;
+use super::literals::{integer, null};
 use super::names::column_of;
 use super::{Binder, Parameter};
 use crate::Result;
@@ -129,6 +129,8 @@ impl Binder<'_> {
                 self.last_variable = is_special.then(|| Box::new((value.clone(), parameter.clone())));
                 Ok(value)
             }
+            // A record that is not assigned yet takes the type of its context.
+            ScopedVariable::Record { fields, .. } if fields.is_empty() => Ok(null()),
             ScopedVariable::Record { of, fields, marker } => {
                 let fields = fields.iter().map(|field| self.read_parameter(field, None)).collect::<Result<_>>()?;
                 let marker = Some(Box::new(self.read_parameter(marker, None)?));

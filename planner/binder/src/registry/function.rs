@@ -90,6 +90,8 @@ pub enum Pattern {
     Object,
     /// The name of a time zone, where a literal could also be a time.
     Zone,
+    /// The width of a chunk: an interval or an integer.
+    Width,
     /// A result of the arguments' common type.
     Widest,
     /// A result of the type of the values at the bottom of an array.
@@ -199,6 +201,12 @@ impl Pattern {
 }
 
 impl Function {
+    /// Whether this is a built-in function that only a session can run.
+    #[must_use]
+    pub fn runs_in_session(&self) -> bool {
+        self.schema.is_none() && matches!(self.implementation, Implementation::Routine(_))
+    }
+
     /// The VARIADIC parameter of a user's routine. A bound call has one array for all its arguments.
     #[must_use]
     pub fn array_parameter(&self) -> Option<usize> {

@@ -13,11 +13,12 @@
 //! - The flags are `stable`, `volatile`, `effects`, `aggregate`, `ordered`, `window`, `procedure` and `extension`.
 //! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `keyed name`, `sql ...`, `query ...`, `compare`,
 //!   or `@Special`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
-//!   returns an array, and a set of rows may have one kernel for each column.
+//!   returns an array, and a set of rows may have one kernel for each column. `session` is a function that the
+//!   session runs, as it does the routines of users.
 //!
 //! The tables are a part of the program, so a wrong line is a panic, which every test meets.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_proto::SqlType;
@@ -119,6 +120,7 @@ fn implementation(text: &'static str, name: &'static str) -> Option<Implementati
         Some(("sql", sql)) => Implementation::Sql(sql, OnceLock::new()),
         Some(("query", sql)) => Implementation::Query(sql),
         Some(_) => return None,
+        None if text == "session" => Implementation::Routine(Arc::new(())),
         None if text == "compare" => Implementation::Compare(Comparison::parse(name)?),
         None => match text.strip_prefix('@') {
             Some(special) => Implementation::Special(Special::parse(special)?),
@@ -145,6 +147,7 @@ fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<Pattern> {
         _ if let Some(polymorphic) = Pattern::polymorphic(text) => polymorphic,
         "record" => Pattern::Record,
         "object" => Pattern::Object,
+        "width" => Pattern::Width,
         "zone" => Pattern::Zone,
         "widest" => Pattern::Widest,
         "innermost" => Pattern::Innermost,

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Implementation;
+use meridian_planner_binder::registry::{Implementation, Pattern};
 use meridian_planner_binder::tree::{Call, Expr};
-use meridian_planner_syntax::routines::routine::{Parameter, Routine};
+use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{RoleId, SqlType};
 
 use super::datum::{Fields, Type};
+
+/// Language of the routines that the gateway implements itself.
+pub const INTERNAL: &str = "internal";
 
 #[derive(Debug)]
 pub struct Callee {
@@ -70,6 +74,9 @@ impl Callee {
 impl Candidate {
     /// The routine of a bound call, with the call's types in place of its polymorphic ones.
     pub fn of_call(call: &Call) -> Result<Self, SqlError> {
+        if call.function.runs_in_session() {
+            return Ok(Self { callee: Arc::new(built_in(call)), places: call.places.clone() });
+        }
         let lost = || SqlError::new(INTERNAL_ERROR, "a call has lost its routine");
         let Implementation::Routine(routine) = &call.function.implementation else { return Err(lost()) };
         let mut callee: Arc<Callee> = Arc::clone(routine).downcast().map_err(|_| lost())?;
@@ -84,6 +91,31 @@ impl Candidate {
     pub fn types(&self) -> impl Iterator<Item = &Type> {
         self.places.iter().map(|place| &self.callee.types[*place])
     }
+}
+
+/// A function of the registry, whose parameters take the arguments as they are.
+fn built_in(call: &Call) -> Callee {
+    let function = &call.function;
+    let mut types = vec![Type::from(SqlType::Text); function.parameters.len()];
+    for (place, argument) in call.places.iter().zip(&call.arguments) {
+        types[*place] = Type::of_bound(&argument.of, None);
+    }
+    let parameters = function.parameters.iter().zip(&types).map(|(parameter, given)| Parameter {
+        mode: Mode::In,
+        name: parameter.name.clone(),
+        type_name: given.shown(),
+        default: None,
+    });
+    let routine = Routine {
+        name: Name { schema: None, name: function.name.clone() },
+        parameters: parameters.collect(),
+        returns_set: function.returns_set,
+        language: INTERNAL.to_owned(),
+        ..Routine::default()
+    };
+    let fields =
+        if let Pattern::Exact(result) = &function.result { Type::of_bound(result, None).fields() } else { None };
+    Callee { oid: 0, owner: RoleId(0), routine, types, result: fields.map_or(Declared::Void, Declared::Row) }
 }
 
 fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<Callee, SqlError> {

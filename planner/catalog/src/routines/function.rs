@@ -27,7 +27,6 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::callee::{Callee, Candidate, Declared};
 use super::datum::{Datum, Type};
-use super::dimension_calls::{NAMES, WIDTH};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
@@ -113,15 +112,11 @@ impl StatementCatalog {
 pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     let parameters = callee.passed().map(|(place, parameter)| Parameter {
         name: parameter.name.clone(),
-        of: match parameter.name.as_deref() {
-            Some(WIDTH) if callee.oid == 0 => Pattern::Any,
-            _ => pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(Pattern::Any),
-        },
+        of: pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(Pattern::Any),
         absent: if parameter.default.is_some() { Absent::Omitted } else { Absent::Refused },
         is_variadic: parameter.mode == Mode::Variadic,
     });
     let (routine, columns) = (&callee.routine, callee.columns());
-    let is_built_in = callee.oid == 0 && NAMES.contains(&routine.name.name.as_str());
     let pattern =
         |declared: &Type| declared.polymorphic().unwrap_or_else(|| Pattern::Exact(result_type(declared, enums)));
     let result = match &callee.result {
@@ -140,7 +135,7 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
     };
     Function {
         name: routine.name.name.clone(),
-        schema: (!is_built_in).then(|| routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
+        schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
         kind: if routine.is_procedure { Kind::Procedure } else { Kind::Scalar },
         parameters: parameters.collect(),
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),

@@ -7,7 +7,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
-use meridian_planner_binder::registry::Pattern;
+use meridian_planner_binder::registry::{self, Pattern};
 use meridian_planner_binder::types::Enums;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
@@ -27,21 +27,18 @@ use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 
-use super::callee::{Callee, Declared};
+use super::callee::{Callee, Declared, INTERNAL};
 use super::datum::{Fields, Type};
-use super::dimension_calls;
 use crate::actor::{Actor, denied};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
-pub(crate) const DISTRIBUTED_EXEC: &str = "distributed_exec";
-/// Language of the routines that the gateway implements itself.
-pub const INTERNAL: &str = "internal";
+pub const DISTRIBUTED_EXEC: &str = "distributed_exec";
 
 impl StatementCatalog {
     /// Whether any schema has a routine of this name.
     pub fn has_routine(&self, name: &str) -> bool {
         name == DISTRIBUTED_EXEC
-            || dimension_calls::NAMES.contains(&name)
+            || registry::find(name).iter().any(|function| function.runs_in_session())
             || self.overlay.objects_of(&self.view).any(|object| is_routine(object, name))
     }
 
@@ -152,13 +149,6 @@ impl StatementCatalog {
     pub(crate) fn callees(&self, name: &Name, is_procedure: bool) -> Result<Vec<Arc<Callee>>, SqlError> {
         if name.name == DISTRIBUTED_EXEC && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) {
             return Ok(vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]);
-        }
-        // Scripts name the schema into which they have installed TimescaleDB, which may be any.
-        if dimension_calls::NAMES.contains(&name.name.as_str())
-            && (name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) || self.routines(name).is_empty())
-        {
-            let texts = dimension_calls::definitions(&name.name).into_iter();
-            return texts.map(|text| Ok(Arc::new(self.resolve_types(0, Routine::parse(&text)?)?))).collect();
         }
         self.routines(name).iter().map(|object| self.callee(object)).collect()
     }

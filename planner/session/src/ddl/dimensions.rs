@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, Int32Array, RecordBatch, StringArray};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, record_field};
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
 use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
@@ -19,10 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::hypertable::{Seals, check_range_type, interval_of};
 use super::named_column;
-use crate::query::columns::{call_columns, schema_of};
+use crate::query::columns::{creation_row, single_row};
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::stream::ready;
 use crate::transaction::pending_ddl::path;
 
 impl Session {
@@ -199,27 +198,8 @@ fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Re
 
 /// The row that TimescaleDB's function returns. A dimension's id is its number within the table.
 fn answer(call: &SpaceCall, table: &Table, hypertable: &Hypertable, created: bool) -> Result<Outcome, SqlError> {
-    let columns = call_columns(call.function, call.as_table, call.generalized);
-    let schema = Arc::new(schema_of(&columns));
-    let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
-    let Some(column) = &call.added else {
-        let batch = RecordBatch::try_new(Arc::clone(&schema), vec![text("")])?;
-        return Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" });
-    };
+    let Some(column) = &call.added else { return single_row(vec![Datum::text(Some(""))]) };
     let id = 1 + position_of(table, hypertable, column).unwrap_or(1 + hypertable.further_dimensions().len()) as i32;
-    let arrays: Vec<ArrayRef> = if call.as_table {
-        let id: ArrayRef = Arc::new(Int32Array::from(vec![id]));
-        let created: ArrayRef = Arc::new(BooleanArray::from(vec![created]));
-        if call.generalized {
-            vec![id, created]
-        } else {
-            vec![id, text(&table.namespace), text(&table.name), text(column), created]
-        }
-    } else {
-        let flag = if created { "t" } else { "f" };
-        let names = [&table.namespace, &table.name, column].map(|name| record_field(name)).join(",");
-        vec![text(&if call.generalized { format!("({id},{flag})") } else { format!("({id},{names},{flag})") })]
-    };
-    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
-    Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" })
+    let names = [table.namespace.as_str(), &table.name, column];
+    creation_row(id, if call.generalized { &[] } else { &names }, created)
 }

@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, BooleanArray, Int32Array, RecordBatch, StringArray};
-use arrow::datatypes::DataType;
-use datafusion::scalar::ScalarValue;
-use futures::StreamExt;
 use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, record_field};
+use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::default_policy;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{ChunkInterval, ComputedCall, HypertableCall};
+use meridian_planner_syntax::statement::{ChunkInterval, HypertableCall};
 use meridian_planner_syntax::statements::table_options::{Options, partition_column, script, takes_defaults};
-use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
 use meridian_proto::schema::Column;
@@ -28,10 +23,10 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::{foreign_to_hypertable, ids, referring};
-use crate::query::columns::{call_columns, computed_columns, schema_of};
+use crate::query::columns::creation_row;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
-use crate::stream::{check, ready};
+use crate::stream::check;
 
 /// Sealed chunks with their epochs.
 pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
@@ -40,49 +35,6 @@ pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
 const SEAL_TRIES_MAX: u32 = 5;
 
 impl Session {
-    /// Computes the arguments, runs the call with them, and picks the columns of its result.
-    pub(crate) async fn computed_call(
-        &mut self,
-        call: &ComputedCall,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        let ((positions, columns), mut results) = (computed_columns(call)?, Vec::new());
-        for values in self.computed_arguments(call, parameters, cancel).await? {
-            if let Outcome::Rows { rows, .. } =
-                Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await?
-            {
-                results.push(rows);
-            }
-        }
-        let created = call.created;
-        let rows = futures::stream::iter(results).flatten().map(move |row| {
-            let row = row?;
-            let flag = row.column_by_name("created").map(|flag| flag.as_boolean().value(0));
-            Ok(row.slice(0, usize::from(created.is_none() || created == flag)).project(&positions)?)
-        });
-        let rows = rows.boxed();
-        Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag: "SELECT" })
-    }
-
-    /// The computed arguments of each call, as texts.
-    async fn computed_arguments(
-        &mut self,
-        call: &ComputedCall,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Vec<Vec<Option<String>>>, SqlError> {
-        let Some(query) = call.query.as_deref().map(parse_query_text).transpose()? else { return Ok(vec![Vec::new()]) };
-        let planned = Box::pin(self.plan_query(&query, parameters, cancel)).await?;
-        let rows = self.all_rows(planned.plan, cancel).await?;
-        let mut calls = vec![Vec::new(); rows.num_rows()];
-        for column in rows.columns() {
-            let texts = arrow::compute::cast(column, &DataType::Utf8)?;
-            calls.iter_mut().zip(texts.as_string::<i32>()).for_each(|(call, text)| call.push(text.map(str::to_owned)));
-        }
-        Ok(calls)
-    }
-
     pub(crate) async fn create_hypertable(
         &mut self,
         call: &HypertableCall,
@@ -421,25 +373,8 @@ pub(crate) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64
 
 /// The row that TimescaleDB's function returns.
 fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<Outcome, SqlError> {
-    let columns = call_columns(call.function, call.as_table, call.generalized);
-    let schema = Arc::new(schema_of(&columns));
-    let id_value = i32::try_from(id).unwrap_or(i32::MAX);
-    let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
-    let arrays: Vec<ArrayRef> = if call.as_table {
-        let id: ArrayRef = Arc::new(Int32Array::from(vec![id_value]));
-        let created: ArrayRef = Arc::new(BooleanArray::from(vec![created]));
-        if call.generalized { vec![id, created] } else { vec![id, text(&table.namespace), text(&table.name), created] }
-    } else {
-        let flag = if created { "t" } else { "f" };
-        let record = if call.generalized {
-            format!("({id},{flag})")
-        } else {
-            format!("({id},{},{},{flag})", record_field(&table.namespace), record_field(&table.name))
-        };
-        vec![text(&record)]
-    };
-    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
-    Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" })
+    let names = [table.namespace.as_str(), &table.name];
+    creation_row(i32::try_from(id).unwrap_or(i32::MAX), if call.generalized { &[] } else { &names }, created)
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! Columns of results that the session makes itself, without a plan.
 
+use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema};
-use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::OutputColumn;
-use meridian_planner_syntax::statement::ComputedCall;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_catalog::routines::datum::Datum;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_COLUMN};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
+
+use crate::stream::ready;
 
 pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
     let typmod = sql_type.typmod();
@@ -66,30 +68,15 @@ pub(crate) fn schema_of(columns: &[OutputColumn]) -> Schema {
     Schema::new(columns.iter().map(field).collect::<Vec<Field>>())
 }
 
-/// The selected columns, after their positions among all.
-pub(crate) fn computed_columns(call: &ComputedCall) -> Result<(Vec<usize>, Vec<OutputColumn>), SqlError> {
-    let all = call_columns(call.function, call.as_table, call.generalized);
-    if call.selected.is_empty() {
-        return Ok(all.into_iter().enumerate().unzip());
-    }
-    let find = |name: &String| {
-        let found = all.iter().cloned().enumerate().find(|(_, column)| column.name == *name);
-        found.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
-    };
-    call.selected.iter().map(find).collect()
+/// The row that `create_hypertable` or its kin return: an id, names, and whether the object is new. The registry names
+/// the columns.
+pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<Outcome, SqlError> {
+    let names = names.iter().map(|name| Datum::text(Some(name)));
+    single_row([Datum::integer(id)].into_iter().chain(names).chain([Datum::flag(created)]).collect())
 }
 
-/// The columns of a call's result, as TimescaleDB declares them.
-pub(crate) fn call_columns(function: &str, as_table: bool, generalized: bool) -> Vec<OutputColumn> {
-    let (id, names): (_, &[_]) = match function {
-        "set_number_partitions" => {
-            return vec![OutputColumn { catalog_type: Some(CatalogType::Void), ..text_column(function) }];
-        }
-        // A record, as text.
-        _ if !as_table => return vec![text_column(function)],
-        "add_dimension" => ("dimension_id", &["schema_name", "table_name", "column_name"]),
-        _ => ("hypertable_id", &["schema_name", "table_name"]),
-    };
-    let names = names.iter().filter(|_| !generalized).map(|name| text_column(name));
-    [column(id, SqlType::Int4)].into_iter().chain(names).chain([column("created", SqlType::Bool)]).collect()
+pub(crate) fn single_row(values: Vec<Datum>) -> Result<Outcome, SqlError> {
+    let columns = values.iter().map(|value| column("", value.of.sql.clone())).collect();
+    let row = RecordBatch::try_from_iter(values.into_iter().map(|value| ("", value.values)))?;
+    Ok(Outcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
 }

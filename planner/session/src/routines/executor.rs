@@ -13,6 +13,7 @@ use meridian_planner_base::statement_text::mentions_password;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::routines::lookup::DISTRIBUTED_EXEC;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_plpgsql::cache::RoutineCache;
@@ -152,7 +153,12 @@ impl StatementExecutor for RoutineExecutor<'_> {
     }
 
     fn call_internal<'a>(&'a mut self, callee: &'a Callee, arguments: Vec<Datum>) -> SqlFuture<'a, Vec<Vec<Datum>>> {
-        Box::pin(async move { self.distributed_exec(&arguments, callee.routine.is_procedure).await })
+        Box::pin(async move {
+            match callee.routine.name.name.as_str() {
+                DISTRIBUTED_EXEC => self.distributed_exec(&arguments, callee.routine.is_procedure).await,
+                _ => Ok(vec![self.hypertable_call(callee, arguments).await?]),
+            }
+        })
     }
 
     fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()> {

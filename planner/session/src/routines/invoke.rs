@@ -8,6 +8,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::binder::BoundCall;
+use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry;
 use meridian_planner_catalog::routines::callee::{Callee, Candidate, Declared};
 use meridian_planner_catalog::routines::datum::{Datum, Type};
@@ -18,6 +19,7 @@ use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_plpgsql::executor::{ProcedureOutput, SqlFuture};
 use meridian_planner_syntax::routines::statement::{Call, CodeStatement};
 use meridian_proto::SqlType;
+use tokio_util::sync::CancellationToken;
 
 use super::executor::{RoutineExecutor, interpreter};
 use crate::ddl::done;
@@ -99,20 +101,26 @@ impl RoutineExecutor<'_> {
         if bound.call.arguments.is_empty() {
             return Ok(Vec::new());
         }
+        let cancel = self.session.code.cancel();
+        let row = self.start_query(&bound.arguments, catalog, &StoredRows::default(), &cancel).await?;
+        Ok(interpreter(self.session).collect(row).await?.record(0).values)
+    }
+
+    pub(super) async fn start_query(
+        &mut self,
+        query: &OutputQuery,
+        catalog: &StatementCatalog,
+        stored: &StoredRows,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
         let (columns, plan) = {
             let planning = self.session.planning(catalog);
-            let planned = planning.output(&bound.arguments, &StoredRows::default())?;
+            let planned = planning.output(query, stored)?;
             (planned.columns.clone(), planning.optimize(planned)?)
         };
-        let cancel = self.session.code.cancel();
-        let plan = self.session.physical(&plan, &cancel).await?;
+        let plan = self.session.physical(&plan, cancel).await?;
         let schema = plan.schema();
-        let rows = self.session.start_plan(plan, None, &cancel).await?;
-        Ok(interpreter(self.session)
-            .collect(Outcome::Rows { columns, schema, rows, tag: "SELECT" })
-            .await?
-            .record(0)
-            .values)
+        Ok(Outcome::Rows { columns, schema, rows: self.session.start_plan(plan, None, cancel).await?, tag: "SELECT" })
     }
 
     /// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.

@@ -103,7 +103,7 @@ impl Session {
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => RetryPolicy::InTransaction,
             Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
-            Statement::ComputedCall(call) if call.is_repeated => RetryPolicy::InTransaction,
+            Statement::HypertableQuery { needs_transaction: true, .. } => RetryPolicy::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
@@ -111,7 +111,7 @@ impl Session {
             | Statement::CloseCursor { .. }
             | Statement::Code(_)
             | Statement::Commit { .. }
-            | Statement::ComputedCall(_)
+            | Statement::HypertableQuery { .. }
             | Statement::CreateExtension { .. }
             | Statement::CreateHypertable(_)
             | Statement::Database(_)

@@ -159,7 +159,6 @@ impl Design {
         let interval_default = ChunkInterval::Integer(raw_interval.saturating_mul(INTERVAL_FACTOR).min(interval_max));
         HypertableCall {
             function: "create_hypertable",
-            as_table: false,
             generalized: false,
             table,
             time_column: bucket.name.clone(),

@@ -1,0 +1,77 @@
+//! Calls of `create_hypertable` and its kin. Each runs as a DDL statement, wherever it stands.
+
+use arrow::array::RecordBatch;
+use datafusion::scalar::ScalarValue;
+use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
+use meridian_planner_binder::session_calls::LoneCall;
+use meridian_planner_catalog::routines::callee::{Callee, Candidate};
+use meridian_planner_catalog::routines::datum::{Datum, Type};
+use meridian_planner_catalog::routines::hypertable_arguments::hypertable_statement;
+use meridian_planner_logical::spool::{StoredRows, in_memory};
+use meridian_planner_plpgsql::call::joined;
+use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
+use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_proto::SqlType;
+
+use super::executor::{RoutineExecutor, interpreter};
+
+impl RoutineExecutor<'_> {
+    /// Runs a query that may consist of one such call.
+    pub(crate) async fn hypertable_query(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+    ) -> Result<Outcome, SqlError> {
+        let cancel = self.session.code.cancel();
+        let catalog = self.session.catalog_now(&cancel).await?;
+        let bound = self.session.planning(&catalog).with_parameters(parameters).bind(&*query.tree()?)?;
+        let Some(LoneCall { call, arguments, result }) = LoneCall::find(&bound) else {
+            return self.session.select(query, parameters, &cancel).await;
+        };
+        let Candidate { callee, places } = Candidate::of_call(&call)?;
+        let arguments = self.start_query(&arguments, &catalog, &StoredRows::default(), &cancel).await?;
+        let arguments = interpreter(self.session).collect(arguments).await?;
+        let mut returned = Vec::new();
+        for row in 0..arguments.count {
+            let mut values: Vec<_> = callee.types.iter().map(Datum::null).collect();
+            places.iter().zip(arguments.record(row).values).for_each(|(place, value)| values[*place] = value);
+            let statement = self.statement_of_call(&callee, values)?;
+            // An argument may have opened a transaction, which ends with the query.
+            let running = std::mem::take(&mut self.session.code.running);
+            let outcome = Box::pin(self.session.run_statement(&statement, &[], &cancel)).await;
+            self.session.code.running = running;
+            returned.push(interpreter(self.session).collect(outcome?).await?.columns);
+        }
+        let columns = callee.columns().into_iter().enumerate();
+        let columns = columns.map(|(place, (_, own))| Ok(("", joined(&returned, place, own)?.values)));
+        let rows = RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>, SqlError>>()?)?;
+        // A call that has committed must not be reported as canceled.
+        let cancel = if self.session.is_in_transaction() { cancel } else { Default::default() };
+        self.start_query(&result, &catalog, &StoredRows::default().with_input(in_memory(&rows)?), &cancel).await
+    }
+
+    /// Makes a call for a plan.
+    pub(super) async fn hypertable_call(
+        &mut self,
+        callee: &Callee,
+        values: Vec<Datum>,
+    ) -> Result<Vec<Datum>, SqlError> {
+        let table = values[0].shown(&self.session.format()).unwrap_or_default();
+        let text = &format!("{}({table})", callee.routine.name.name);
+        let statement = &self.statement_of_call(callee, values)?;
+        let outcome =
+            self.run_nested(NestedStatement { statement, text, variables: &VariableValues::default() }).await?;
+        Ok(interpreter(self.session).collect(outcome).await?.columns)
+    }
+
+    fn statement_of_call(&mut self, callee: &Callee, mut values: Vec<Datum>) -> Result<Statement, SqlError> {
+        let regclass = Type::named(CatalogType::Regclass.name());
+        if values[0].of != regclass && (values[0].of.name.is_some() || values[0].of.sql != SqlType::Text) {
+            values[0] = interpreter(self.session).convert(values[0].clone(), &regclass)?;
+            self.session.code.cache.invalidate();
+        }
+        hypertable_statement(callee, values)
+    }
+}
