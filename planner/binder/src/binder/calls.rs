@@ -38,7 +38,7 @@ impl Binder<'_> {
                 Some(name) if name == VARIADIC && !arguments.names.is_empty() => {
                     return Err(syntax("positional argument cannot follow named argument").at(value.place));
                 }
-                Some(name) if let Some(name) = name.strip_prefix(VARIADIC) => {
+                Some(ref marked) if let Some(name) = marked.strip_prefix(VARIADIC) => {
                     arguments.is_spread = true;
                     arguments.names.extend((!name.is_empty()).then(|| name.to_owned()));
                 }
