@@ -65,6 +65,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "planner/plpgsql",
+        &["pgtypes", "planner-base", "planner-binder", "planner-catalog", "planner-logical", "planner-syntax", "proto"],
+    ),
+    (
         "planner/session",
         &[
             "backup",
@@ -78,6 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-generic",
             "planner-logical",
             "planner-physical",
+            "planner-plpgsql",
             "planner-syntax",
             "proto",
             "store",
@@ -178,7 +183,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
-    ("planner/syntax/src/statements", &["alter_table", "columns"]),
     ("proto/src", &["catalog", "command", "job", "workspace"]),
     ("server/src", &["cli", "demo", "import"]),
 ];
@@ -186,8 +190,11 @@ const CIRCLES: &[(&str, &[&str])] = &[
 const LINES_MAX: usize = 1000;
 
 /// Directories that run bound statements, and the names that their code must not contain.
-const BOUND_CODE: &[(&str, &[&str])] =
-    &[("planner/session/src/dml", &["sqlparser", "ast", "trees", "parse", "tokenize", "ddl", "routines", "dispatch"])];
+const BOUND_CODE: &[(&str, &[&str])] = &[
+    ("planner/session/src/dml", &["sqlparser", "ast", "trees", "parse", "tokenize", "ddl", "routines", "dispatch"]),
+    ("planner/session/src/routines", &["sqlparser", "ast"]),
+    ("planner/plpgsql", &["sqlparser", "ast"]),
+];
 
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;

@@ -38,6 +38,8 @@ pub enum CatalogType {
     NameArray,
     /// The type of functions that return nothing.
     Void,
+    /// The name of a cursor.
+    Refcursor,
 }
 
 use CatalogType::{
@@ -57,7 +59,7 @@ const fn entry(catalog_type: CatalogType, name: &'static str, oid: u32, length: 
     Entry { catalog_type, name, oid, length }
 }
 
-const ENTRIES: [Entry; 22] = [
+const ENTRIES: [Entry; 23] = [
     entry(Oid, "oid", 26, 4),
     entry(Xid, "xid", 28, 4),
     entry(Cid, "cid", 29, 4),
@@ -80,6 +82,7 @@ const ENTRIES: [Entry; 22] = [
     entry(RegtypeArray, "regtype[]", 2211, -1),
     entry(CatalogType::NameArray, "name[]", 1003, -1),
     entry(Void, "void", 2278, 4),
+    entry(CatalogType::Refcursor, "refcursor", 1790, -1),
 ];
 
 impl CatalogType {
@@ -114,7 +117,8 @@ impl CatalogType {
     pub fn of_cast(data_type: &ast::DataType) -> Option<Self> {
         let folded = |name: &ast::ObjectName| {
             let part = |part: &ast::ObjectNamePart| match part.as_ident() {
-                // Only its quotes tell `"char"` from `char`.
+                // Only its quotes or its schema tell `"char"` from `char`.
+                Some(word) if word.value == "char" && name.0.len() > 1 => "\"char\"".to_owned(),
                 Some(word) if word.quote_style.is_some() && word.value != "char" => word.value.clone(),
                 _ => part.to_string().to_ascii_lowercase(),
             };
@@ -124,12 +128,12 @@ impl CatalogType {
         match data_type {
             ast::DataType::Regclass => Some(Regclass),
             ast::DataType::Custom(name, arguments) if arguments.is_empty() => match folded(name).as_str() {
-                "_oid" => Some(OidArray),
+                name if let Some(element) = name.strip_prefix('_') => Self::parse(&format!("{element}[]")),
                 name => Self::parse(name),
             },
-            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                Self::parse(&format!("{}[]", Self::of_cast(element)?.name()))
-            }
+            ast::DataType::Array(
+                ast::ArrayElemTypeDef::SquareBracket(element, _) | ast::ArrayElemTypeDef::Qualified(element, _),
+            ) => Self::parse(&format!("{}[]", Self::of_cast(element)?.name())),
             _ => None,
         }
     }
@@ -138,7 +142,7 @@ impl CatalogType {
     pub fn arrow(self) -> DataType {
         let list = |element: DataType| DataType::List(Arc::new(Field::new("item", element, true)));
         match self {
-            Name | Char | NodeTree | Void => DataType::Utf8,
+            Name | Char | NodeTree | Void | Self::Refcursor => DataType::Utf8,
             Int2Vector => list(DataType::Int16),
             Self::NameArray => list(DataType::Utf8),
             OidVector | OidArray | RegclassArray | RegtypeArray => list(DataType::UInt32),

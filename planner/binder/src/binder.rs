@@ -9,8 +9,10 @@ mod literals;
 mod domains;
 mod type_names;
 mod names;
+mod variables;
 mod operators;
 mod calls;
+mod procedures;
 mod keyword_calls;
 mod conditions;
 mod choices;
@@ -51,12 +53,14 @@ use sqlparser::ast;
 
 pub use self::clause::Clause;
 use self::parts::StatementState;
+pub use self::procedures::BoundCall;
 use self::scope::Level;
 pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
 use crate::catalog::Catalog;
 use crate::tree::{Query, Source};
 use crate::types::{Field, Type};
+use crate::variables::{StatementVariables, VariableParameter};
 
 /// A parameter such as `$1`.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,6 +86,8 @@ pub struct Parameters {
     pub all: Vec<Parameter>,
     /// Whether the statement may use further ones, as while it is described.
     pub may_grow: bool,
+    /// `None` unless the parameters are the variables of a routine.
+    pub variables: Option<StatementVariables>,
 }
 
 /// The use of a query's columns.
@@ -116,6 +122,8 @@ pub struct Binder<'a> {
     views: Views,
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
+    /// The variable that was bound last, if its expression does not tell all about it.
+    last_variable: Option<Box<(crate::tree::Expr, VariableParameter)>>,
     nesting: Nesting,
     /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
     locks_rows: bool,
@@ -145,6 +153,7 @@ impl<'a> Binder<'a> {
             levels,
             views,
             is_in_function: false,
+            last_variable: None,
             nesting: Nesting::default(),
             locks_rows: false,
             writes_first_relation: false,

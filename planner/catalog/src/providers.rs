@@ -7,16 +7,19 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::{self, Function};
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_logical::relations::{Facts, Relations};
 use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+use sqlparser::ast;
 
 use crate::relation::Relation;
 use crate::routines::function::{described, kernel_of};
@@ -94,12 +97,19 @@ impl Relations for StatementCatalog {
         }
     }
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError> {
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Some(object) = self.object(&name) else { return Ok(None) };
         let ObjectKind::View(view) = &object.kind else { return Ok(None) };
-        let Some(aggregate) = self.aggregate_of(&object) else { return Ok(Some(view.clone())) };
-        Ok(Some(View { query: aggregate.shown_rows(self)?, ..view.clone() }))
+        let query = match self.aggregate_of(&object) {
+            Some(aggregate) => Arc::new(aggregate.shown_rows(self)?),
+            None => parse_query_text(&view.query)?,
+        };
+        Ok(Some((view.clone(), query)))
+    }
+
+    fn is_in_view(&self) -> bool {
+        self.is_in_view
     }
 
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
@@ -111,17 +121,20 @@ impl Relations for StatementCatalog {
 
     fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
         let callees = self.callees(name, false)?;
-        let enums = if callees.is_empty() { Enums::default() } else { self.enums() };
+        if callees.is_empty() {
+            // Scripts name the schema into which they have installed TimescaleDB, which may be any.
+            return Ok(registry::find(&name.name)
+                .iter()
+                .filter(|function| function.runs_in_session())
+                .cloned()
+                .collect());
+        }
+        let enums = self.enums();
         Ok(callees.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 
-    fn routine(
-        &self,
-        routine: &Handle,
-        places: &[usize],
-        environment: &Arc<Environment>,
-    ) -> Result<Arc<ScalarUDF>, SqlError> {
-        kernel_of(routine, places, self, environment)
+    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+        kernel_of(call, self, environment)
     }
 
     fn objects(&self) -> Arc<dyn Objects> {

@@ -17,7 +17,8 @@ use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::identifiers::Objects;
@@ -30,6 +31,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use sqlparser::ast;
 
 use crate::bound_expressions::bound;
 
@@ -97,7 +99,7 @@ impl Relations for GenericCatalog<'_> {
         self.catalog.facts(name)
     }
 
-    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
         Ok(None)
     }
 
@@ -109,7 +111,7 @@ impl Relations for GenericCatalog<'_> {
         Err(no_routines())
     }
 
-    fn routine(&self, _: &Handle, _: &[usize], _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+    fn routine(&self, _: &Call, _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
         Err(no_routines())
     }
 

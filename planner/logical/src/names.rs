@@ -54,7 +54,7 @@ impl<'a> Names<'a> {
     fn find(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         let (relations, schema) = (self.relations(), name.schema.as_deref());
         let qualified = |facts: &Facts| Name { schema: facts.schema.clone(), name: name.name.clone() };
-        if let Some(view) = relations.view(schema, &name.name)? {
+        if let Some((view, query)) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
             let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
             let catalog =
@@ -69,7 +69,7 @@ impl<'a> Names<'a> {
             };
             return Ok(Found::View(View {
                 name,
-                query: view.query,
+                query,
                 columns: columns.collect(),
                 is_barrier,
                 check_option,
@@ -95,6 +95,10 @@ impl Catalog for Names<'_> {
 
     fn definition(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         self.find(name)
+    }
+
+    fn is_in_view(&self) -> bool {
+        self.relations().is_in_view()
     }
 
     fn user_type(&self, name: &Name) -> Option<Type> {

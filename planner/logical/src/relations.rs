@@ -6,11 +6,13 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Function, Handle};
+use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::View;
+use sqlparser::ast;
 
 use crate::functions::identifiers::Objects;
 
@@ -33,7 +35,12 @@ pub trait Relations: Send + Sync {
     /// The facts about a table or a view that exists.
     fn facts(&self, name: &Name) -> Facts;
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError>;
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError>;
+
+    /// Whether these are the relations of a stored view's query.
+    fn is_in_view(&self) -> bool {
+        false
+    }
 
     /// A kernel that reads or changes the catalog.
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
@@ -41,13 +48,8 @@ pub trait Relations: Send + Sync {
     /// The routines of this name that users have created.
     fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError>;
 
-    /// The kernel that calls one of [`Self::user_functions`] with arguments for the parameters at `places`.
-    fn routine(
-        &self,
-        routine: &Handle,
-        places: &[usize],
-        environment: &Arc<Environment>,
-    ) -> Result<Arc<ScalarUDF>, SqlError>;
+    /// The kernel for a call of one of [`Self::user_functions`].
+    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError>;
 
     /// The objects by whose names `regclass` and similar types are read and written.
     fn objects(&self) -> Arc<dyn Objects>;

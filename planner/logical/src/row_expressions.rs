@@ -74,7 +74,8 @@ pub fn compile_key_part(
 
 /// Whether a stored expression may read a column whose position passes a test.
 pub fn reads_column(table: &Table, text: &str, planning: &Planning, test: &dyn Fn(usize) -> bool) -> bool {
-    let Ok(bound) = planning.bind_value(text, table, Assignment::to(Clause::Argument, &[])) else { return true };
+    let bind = |value| planning.bind_value(&value, table, Assignment::to(Clause::Argument, &[]));
+    let Ok(bound) = parse_expression(text).and_then(bind) else { return true };
     let width = table.schema.columns.len();
     bound.any(
         &mut |part, _| matches!(part.node, Node::Column(column) if column.position < width && test(column.position)),

@@ -14,6 +14,7 @@ use meridian_planner_binder::tree::Query;
 use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use sqlparser::ast;
 
@@ -47,7 +48,9 @@ impl Planning<'_> {
 
     /// The names of the keys whose conflicts an ON CONFLICT clause handles.
     pub fn arbiters(&self, table: &Table, key: &ConflictKey) -> Result<Vec<String>, SqlError> {
-        arbiters(table, key, &|text| self.bind_value(text, table, Assignment::to(Clause::Argument, &[])))
+        arbiters(table, key, &|text| {
+            self.bind_value(&parse_expression(text)?, table, Assignment::to(Clause::Argument, &[]))
+        })
     }
 
     pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<Planned, SqlError> {

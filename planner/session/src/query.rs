@@ -77,6 +77,7 @@ impl Session {
             format,
             transaction_us,
             statement_us,
+            variables: self.code.variables(),
         })
     }
 

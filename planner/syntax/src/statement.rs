@@ -18,7 +18,8 @@ use crate::name::Name;
 use crate::routines::statement::CodeStatement;
 use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
-use crate::statements::constraints::ConstraintSpec;
+use crate::statements::columns::ColumnValue;
+use crate::statements::constraints::WrittenConstraint;
 use crate::statements::continuous::ContinuousStatement;
 use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
@@ -66,7 +67,13 @@ pub enum Statement {
     },
     CreateHypertable(Arc<HypertableCall>),
     ChangeSpace(Arc<SpaceCall>),
-    ComputedCall(Arc<ComputedCall>),
+    /// A query that calls `create_hypertable` or its kin. Each call becomes one of the two statements above.
+    HypertableQuery {
+        function: &'static str,
+        query: Query,
+        /// Whether the query can still fail after a call.
+        needs_transaction: bool,
+    },
     Continuous(Arc<ContinuousStatement>),
     /// `SET (timescaledb.compress ...)`.
     AlterCompression(Arc<AlterCompression>),
@@ -127,7 +134,7 @@ pub enum Statement {
     /// VACUUM or ANALYZE, with each table that it names and a query of the named columns.
     Vacuum {
         tag: &'static str,
-        queries: Vec<(Name, String)>,
+        queries: Vec<(Name, Arc<ast::Query>)>,
     },
     /// Resets one parameter, or all for `None`.
     Reset {
@@ -222,6 +229,11 @@ impl Query {
         Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
     }
 
+    pub(crate) fn in_scope(&self, key: &str) -> Self {
+        let fingerprint = self.fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
+        Self { fingerprint, tree: Arc::clone(&self.tree) }
+    }
+
     /// The syntax tree, if the text was parsed already.
     pub fn parsed(&self) -> Option<&Arc<ast::Query>> {
         self.tree.get()
@@ -263,9 +275,12 @@ pub struct CreateTableAs {
 pub struct CreateTable {
     pub table: Name,
     pub columns: Vec<Column>,
-    pub constraints: Vec<ConstraintSpec>,
+    pub constraints: Vec<WrittenConstraint>,
+    /// Defaults and generation expressions, by the name of their column.
+    pub values: Vec<(String, ColumnValue)>,
     /// Sequences of the columns, with the ids that the columns will get.
     pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
+    /// The identity columns.
     pub generated: Vec<Generated>,
     /// Names of the types that are not built in, by the position of their column.
     pub user_types: Vec<(usize, Name)>,
@@ -316,7 +331,7 @@ pub enum ObjectChange {
     /// Storage parameters or the tablespace of an index, which have no effect.
     Tune,
     Sequence(SequenceChange),
-    /// A change of a domain, as one of its column. VALIDATE CONSTRAINT has no action.
+    /// A change of a domain, as one of its column.
     Domain(Vec<TableAction>),
     /// Changes of a composite type's attributes, as those of columns.
     Attributes(Vec<TableAction>),
@@ -362,7 +377,7 @@ pub struct CreateObject {
 pub enum NewObject {
     /// A view. `columns` is empty if the names are those of the query.
     View {
-        query: String,
+        query: Arc<ast::Query>,
         columns: Vec<String>,
         options: ViewOptions,
     },
@@ -450,10 +465,8 @@ pub struct CompressionOptions {
 /// A call of `create_hypertable` or `create_distributed_hypertable`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HypertableCall {
-    /// Name of the function, which is also the name of the result's column.
+    /// Name of the called function.
     pub function: &'static str,
-    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
-    pub as_table: bool,
     /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
     pub generalized: bool,
     pub table: Name,
@@ -468,29 +481,10 @@ pub struct HypertableCall {
     pub create_default_indexes: bool,
 }
 
-/// A [`HypertableCall`] or a [`SpaceCall`] with computed arguments, or with a choice of result columns.
-#[derive(Clone, Debug)]
-pub struct ComputedCall {
-    pub function: &'static str,
-    pub as_table: bool,
-    pub generalized: bool,
-    /// Result columns; empty for all.
-    pub selected: Vec<String>,
-    pub arguments: Vec<ast::FunctionArg>,
-    /// Query for the computed arguments, as texts. The call is made once for each row.
-    pub query: Option<String>,
-    /// Whether the query has FROM, and so may have several rows.
-    pub is_repeated: bool,
-    /// The value that WHERE demands of the column `created`.
-    pub created: Option<bool>,
-}
-
 /// A call of `add_dimension` or `set_number_partitions`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceCall {
     pub function: &'static str,
-    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
-    pub as_table: bool,
     /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
     pub generalized: bool,
     pub table: Name,

@@ -27,16 +27,21 @@ use crate::types::{Field, Type};
 impl Binder<'_> {
     pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<Arguments> {
         let mut arguments = Arguments::default();
+        self.last_variable = None;
         for argument in written {
             let (name, value) = match named(argument) {
                 (name, Ok(value)) => (name, self.expr(value)?),
-                (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => {
-                    (name, self.item_named(table).map(|found| self.whole_row(found))?)
-                }
+                (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => (name, self.starred_row(table)?),
                 _ => return Err(syntax("syntax error at or near \"*\"")),
             };
             match name {
-                Some(name) if name == VARIADIC => arguments.is_spread = true,
+                Some(name) if name == VARIADIC && !arguments.names.is_empty() => {
+                    return Err(syntax("positional argument cannot follow named argument").at(value.place));
+                }
+                Some(ref marked) if let Some(name) = marked.strip_prefix(VARIADIC) => {
+                    arguments.is_spread = true;
+                    arguments.names.extend((!name.is_empty()).then(|| name.to_owned()));
+                }
                 Some(name) if arguments.names.contains(&name) => {
                     return Err(syntax(format!("argument name \"{name}\" used more than once")).at(value.place));
                 }
@@ -103,6 +108,11 @@ impl Binder<'_> {
         if let Some(cast) = self.cast_by_call(name, &arguments)? {
             return Ok(cast);
         }
+        if let Some(strings) = self.with_records_as_text(&arguments)?
+            && let Ok(call) = self.resolve(name, may_be_built_in, strings)
+        {
+            return Ok(call);
+        }
         Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
     }
 
@@ -122,10 +132,7 @@ impl Binder<'_> {
     fn procedure(&mut self, name: &str, arguments: Arguments) -> Result<Expr> {
         let all = registry::procedures(name);
         let Choice::One(candidate, instance) = choose(all, &arguments, Casts::Lenient) else {
-            let mut error = no_function(&Name { schema: None, name: name.to_owned() }, &arguments, false, false);
-            error.message = error.message.replacen("function", "procedure", 1);
-            error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
-            return Err(error);
+            return Err(no_procedure(&Name { schema: None, name: name.to_owned() }, &arguments, false));
         };
         self.apply(&candidate, instance, arguments)
     }
@@ -182,9 +189,16 @@ impl Binder<'_> {
     /// Builds the call of a chosen overload.
     pub(super) fn apply(&mut self, candidate: &Candidate<'_>, instance: Instance, given: Arguments) -> Result<Expr> {
         let function = Arc::clone(candidate.function);
+        candidate.check_determined(&given)?;
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
             let value = match (&value.node, wanted) {
+                // Digits in quotes are seconds. Those of a driver's string parameter are a number.
+                (Node::Literal(Some(_)), _)
+                    if function.parameters[*place].of == Pattern::Width && self.has_no_client_parameters() =>
+                {
+                    self.implicit(value, &Type::Interval)?
+                }
                 (Node::Literal(_), Type::Unknown) => value,
                 (_, Type::Record(_)) if value.of == *wanted => self.known(value)?,
                 (_, Type::Unknown) => self.known(value)?,
@@ -192,7 +206,13 @@ impl Binder<'_> {
             };
             placed.push((*place, value));
         }
-        if given.is_spread
+        if let Some(place) = function.array_parameter() {
+            if !given.is_spread && placed.len() > place && placed[place].0 == place {
+                let elements: Vec<Expr> = placed.drain(place..).map(|(_, element)| element).collect();
+                let array = elements[0].of.clone().array();
+                placed.push((place, Expr::new(Node::Array(elements), array)));
+            }
+        } else if given.is_spread
             && let Some((place, array)) = placed.pop()
         {
             placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
@@ -211,6 +231,10 @@ impl Binder<'_> {
             arguments.iter().find(|value| is_padded(&value.of) && is_padded(&instance.result)).and_then(|of| of.typmod);
         let body = self.body_of(&function, &arguments, &instance.result)?;
         Ok(Expr { typmod, ..Expr::new(Node::Call(Call { function, arguments, places, body }), instance.result) })
+    }
+
+    fn has_no_client_parameters(&self) -> bool {
+        self.parameters.all.is_empty() || self.parameters.variables.is_some()
     }
 
     fn add_defaults(&mut self, function: &Function, placed: &mut Vec<(usize, Expr)>) -> Result<()> {
@@ -310,9 +334,11 @@ pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Res
             return (Some(identifier(name)), Ok(right));
         }
         FunctionArg::Unnamed(value) => (None, value),
-        FunctionArg::Named { name, arg, .. }
-        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, .. } => (Some(identifier(name)), arg),
-        FunctionArg::ExprNamed { name, arg, .. } => (Some(name.to_string()), arg),
+        FunctionArg::Named { name, arg, operator: _ }
+        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, operator: _ } => {
+            (Some(identifier(name)), arg)
+        }
+        FunctionArg::ExprNamed { name, arg, operator: _ } => (Some(name.to_string()), arg),
     };
     (name, if let FunctionArgExpr::Expr(value) = value { Ok(value) } else { Err(value) })
 }
@@ -347,6 +373,13 @@ fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknow
     }
     SqlError::new(AMBIGUOUS_FUNCTION, format!("function {name}({types}) is not unique"))
         .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
+}
+
+pub(super) fn no_procedure(name: &Name, arguments: &Arguments, is_ambiguous: bool) -> SqlError {
+    let mut error = no_function(name, arguments, is_ambiguous, false);
+    error.message = error.message.replacen("function", "procedure", 1);
+    error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
+    error
 }
 
 fn is_a_procedure(name: &str, arguments: &[Expr]) -> SqlError {

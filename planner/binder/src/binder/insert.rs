@@ -50,7 +50,11 @@ impl Binder<'_> {
         }
         let mut conflict = None;
         if let Some(written) = &insert.conflict {
-            let key = self.conflict_key(&written.target).map_err(SqlError::without_place)?;
+            // The names of a key can only mean columns.
+            let variables = self.parameters.variables.take();
+            let key = self.conflict_key(&written.target);
+            self.parameters.variables = variables;
+            let key = key.map_err(SqlError::without_place)?;
             self.state().reads_target |= !matches!(key, ConflictKey::Any);
             let update = written.update.as_ref().map(|update| self.conflict_update(&insert.target, &table, update));
             conflict = Some(BoundConflict { key, update: update.transpose()? });
@@ -141,10 +145,11 @@ impl Binder<'_> {
         table: &Table,
         update: &ast::DoUpdate,
     ) -> Result<ConflictUpdate> {
+        let ast::DoUpdate { assignments, selection } = update;
         self.add_table(&WriteTarget { alias: Some("excluded".to_owned()), ..target.clone() }, table, Arc::new(()))?;
-        let mut values = self.set_clause(table, &update.assignments)?;
+        let mut values = self.set_clause(table, assignments)?;
         self.fill_defaults(table, &mut values)?;
-        let condition = update.selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let condition = selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
         let (mut rows, assigned) = self.new_values(table, values, condition)?;
         let query = Arc::make_mut(&mut rows.query);
         self.expand_target(query);

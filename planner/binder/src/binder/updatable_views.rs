@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_COLUMN};
 
@@ -79,7 +78,7 @@ impl Binder<'_> {
             return Err(endless_view(&view.name));
         }
         inner.writes_first_relation = true;
-        let query = inner.query(&*parse_query_text(&view.query)?).map_err(SqlError::without_place)?;
+        let query = inner.query(&view.query).map_err(SqlError::without_place)?;
         Ok(relation_of_view(&view, Arc::new(query)))
     }
 

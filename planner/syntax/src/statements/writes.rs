@@ -16,7 +16,7 @@ use crate::trees::parse_sql;
 use crate::walk::Walk;
 
 /// A statement that writes or locks rows, other than a single INSERT.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WriteStatement {
     pub tree: ast::Statement,
     /// The key of the cached plan.
@@ -144,7 +144,8 @@ fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) 
 
 /// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.
 fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerprint> {
-    let tokens = cursor.rest();
+    // A tree that no client has written has no key.
+    let tokens = Some(cursor.rest()).filter(|tokens| !tokens.is_empty())?;
     let mut words = (0..tokens.len()).filter(|at| ends_with_returning && cursor.is_word_at(*at, "returning"));
     // Of several such words, any may be the label of a column.
     let end = words.next().filter(|_| words.next().is_none()).unwrap_or(tokens.len());

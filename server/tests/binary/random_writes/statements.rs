@@ -194,8 +194,8 @@ impl WriteGenerator {
 
     fn relation(&mut self) -> &'static str {
         match self.choices.pick(4) {
-            0 | 1 if !self.ctes.is_empty() => self.choices.one_of(&self.ctes),
-            2 => self.choices.one_of(&["t", "c", "u", "w"]),
+            0 | 1 if !self.ctes.is_empty() => self.ctes[self.choices.pick(self.ctes.len())],
+            2 => ["t", "c", "u", "w"][self.choices.pick(4)],
             _ => self.choices.one_of(&TARGETS).name,
         }
     }

@@ -10,8 +10,10 @@ INSERT INTO leaf SELECT generate_series(1, 8);
 WITH a AS (UPDATE parent SET v = 1 WHERE id < 4), b AS (UPDATE parent SET v = 2 WHERE id < 3) UPDATE parent SET v = 3 WHERE id = 1;
 WITH a AS (INSERT INTO parent VALUES (12, 4)) DELETE FROM parent WHERE id = 12;
 WITH a AS (DELETE FROM parent WHERE id = 9), b AS (INSERT INTO child VALUES (9)) SELECT 1;
+--> error 23503
 WITH b AS (INSERT INTO child VALUES (9)), a AS (DELETE FROM parent WHERE id = 9) SELECT 1;
 WITH a AS (DELETE FROM parent WHERE id = 10), b AS (INSERT INTO parent VALUES (13)) INSERT INTO child VALUES (10);
+--> error 23503
 --! WITH a AS (DELETE FROM parent WHERE id = 12) INSERT INTO parent VALUES (12, 4);
 TABLE parent;
 
@@ -38,11 +40,13 @@ UPDATE tree SET id = 5, parent = 1 WHERE id = 1;
 TABLE tree;
 INSERT INTO tree SELECT n, CASE n WHEN 100 THEN 9000 END FROM generate_series(100, 9000) n;
 INSERT INTO tree SELECT 50, 51;
+--> error 23503
 CREATE TABLE orphans (id int REFERENCES parent);
 CREATE FUNCTION adopted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO parent VALUES (NEW.id); RETURN NULL; END $$;
 CREATE TRIGGER adopted AFTER INSERT ON orphans FOR EACH ROW WHEN (NEW.id = 70) EXECUTE FUNCTION adopted();
 CREATE TRIGGER "Adopted" AFTER INSERT ON orphans FOR EACH ROW WHEN (NEW.id = 71) EXECUTE FUNCTION adopted();
 INSERT INTO orphans VALUES (70);
+--> error 23503
 INSERT INTO orphans VALUES (71);
 
 -- Constraints see a row after its BEFORE triggers.
@@ -53,4 +57,5 @@ INSERT INTO mended VALUES (1, 1);
 INSERT INTO mended VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET v = -1;
 UPDATE mended SET v = NULL RETURNING *;
 UPDATE mended SET v = 1;
+--> error 23502
 TABLE mended;

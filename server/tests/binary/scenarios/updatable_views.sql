@@ -16,16 +16,26 @@ PREPARE bump AS UPDATE v1 SET value = $1 WHERE key = $2 RETURNING sum;
 EXECUTE bump (2, 2);
 TABLE t;
 UPDATE v1 SET sum = 1;
+--> error 0A000
 UPDATE v1 SET note = '';
+--> error 42703
 DELETE FROM v1 WHERE id = 1;
+--> error 42703
 INSERT INTO v1 VALUES (1, 50, NULL, 1);
+--> error 0A000
 INSERT INTO v1 VALUES (1) ON CONFLICT (id) DO NOTHING;
+--> error 42703
 MERGE INTO v1 USING labels ON true WHEN MATCHED THEN DELETE;
+--> error 0A000
 TRUNCATE v1;
+--> error 42809
 CREATE VIEW doubled AS SELECT v, v AS again, twice FROM t;
 INSERT INTO doubled VALUES (1, 2);
+--> error 42601
 UPDATE doubled SET v = 1, again = 2;
+--> error 42601
 UPDATE doubled SET twice = 1;
+--> error 428C9
 
 -- Views that take no writes, or only DELETE.
 CREATE VIEW grouped AS SELECT v FROM t GROUP BY v;
@@ -34,12 +44,18 @@ CREATE VIEW joined AS SELECT label FROM t JOIN labels USING (id);
 CREATE VIEW above AS TABLE limited;
 CREATE VIEW computed AS SELECT -id AS id FROM t;
 DELETE FROM grouped;
+--> error 55000
 UPDATE joined SET label = '';
+--> error 55000
 INSERT INTO above DEFAULT VALUES;
+--> error 55000
 UPDATE computed SET id = 1;
+--> error 55000
 DELETE FROM computed WHERE id = -4;
 CREATE VIEW wrong AS SELECT DISTINCT v FROM t WITH CHECK OPTION;
+--> error 0A000
 ALTER VIEW limited SET (check_option = local);
+--> error 0A000
 SELECT table_name, is_updatable, is_insertable_into FROM information_schema.views WHERE table_schema = 's';
 SELECT column_name, is_updatable FROM information_schema.columns WHERE table_name = 'v1';
 
@@ -54,13 +70,19 @@ CREATE VIEW listed AS SELECT * FROM small WHERE time IN (SELECT id FROM labels) 
 CREATE VIEW loose AS SELECT * FROM small WHERE time = 1;
 INSERT INTO small VALUES (3, -1);
 INSERT INTO small VALUES (3);
+--> error 44000
 INSERT INTO small VALUES (3, NULL);
+--> error 44000
 INSERT INTO listed VALUES (1, -1);
+--> error 44000
 INSERT INTO listed SELECT generate_series(1, 3), 1;
+--> error 44000
 INSERT INTO listed VALUES (2, 5);
 INSERT INTO loose VALUES (9, 9);
 UPDATE loose SET v = 10;
+--> error 44000
 UPDATE listed SET time = time + 1;
+--> error 44000
 UPDATE listed SET v = v + 1 FROM labels WHERE id = 2;
 UPDATE positive SET v = v - 2;
 DELETE FROM listed;
@@ -68,11 +90,13 @@ TABLE m;
 CREATE VIEW odd AS SELECT id, v FROM t WHERE twice % 4 = 2 WITH CHECK OPTION;
 INSERT INTO odd VALUES (2, 8) ON CONFLICT DO NOTHING;
 INSERT INTO odd VALUES (2, 1) ON CONFLICT (id) DO UPDATE SET v = 8;
+--> error 44000
 INSERT INTO odd VALUES (2, 8) ON CONFLICT (id) DO UPDATE SET v = 1;
 CREATE FUNCTION bumped() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.v := NEW.v + 1; RETURN NEW; END $$;
 CREATE TRIGGER bumped BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION bumped();
 INSERT INTO odd VALUES (20, 2) RETURNING *;
 UPDATE odd SET v = 1;
+--> error 44000
 BEGIN;
 ALTER TABLE m ADD extra int;
 ALTER TABLE m DROP extra;
@@ -81,6 +105,7 @@ UPDATE small SET v = 3 RETURNING *;
 INSERT INTO small VALUES (1, 1);
 INSERT INTO small VALUES (1, 2);
 INSERT INTO small VALUES (1, 11);
+--> error 44000
 ROLLBACK;
 
 -- No expression of the statement meets a row behind a barrier.
@@ -100,16 +125,23 @@ SET ROLE view_writer;
 INSERT INTO door VALUES (200) RETURNING 1;
 UPDATE door SET v = 300;
 UPDATE door SET id = 1;
+--> error 23505
 UPDATE door SET v = v;
+--> error 42501
 DELETE FROM door;
+--> error 42501
 INSERT INTO small VALUES (1, 1);
+--> error 42501
 UPDATE labels SET label = '';
-DELETE FROM labels WHERE EXISTS (SELECT WHERE id = 1);
+DELETE FROM labels WHERE EXISTS (SELECT 1 WHERE id = 1);
+--> error 42501
 DELETE FROM labels RETURNING labels;
+--> error 42501
 RESET ROLE;
 GRANT SELECT ON door TO view_writer;
 SET ROLE view_writer;
 UPDATE door SET v = v;
+--> error 42501
 RESET ROLE;
 GRANT SELECT ON t TO view_keeper;
 SET ROLE view_writer;
@@ -119,6 +151,7 @@ RESET ROLE;
 ALTER VIEW door SET (security_invoker);
 SET ROLE view_writer;
 INSERT INTO door VALUES (200);
+--> error 42501
 RESET ROLE;
 TABLE t;
 DROP OWNED BY view_writer, view_keeper;

@@ -90,11 +90,9 @@ impl WriteExecutor<'_> {
             of.space.iter().map(|space| space.column).chain([of.time_column]).any(|id| may_change(change, table, id))
         });
         let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
+        let is_enabled = self.session.settings().is_on("meridian.enable_change_pushdown");
         let reasons = [
-            (
-                !self.session.settings().is_on("meridian.enable_change_pushdown"),
-                "meridian.enable_change_pushdown is off",
-            ),
+            (!is_enabled, "meridian.enable_change_pushdown is off"),
             (
                 self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
                 "the statement has several parts",
