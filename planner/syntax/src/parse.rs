@@ -704,6 +704,7 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         | Statement::LockingQuery(_)
         | Statement::Insert(_)
         | Statement::Merge(_)
+        | Statement::Steps(_)
         | Statement::Execute { .. }
         | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
