@@ -16,7 +16,7 @@ use crate::types::Type;
 use crate::{Result, deeper};
 
 impl Binder<'_> {
-    /// Returns the query that reads the result. Outside of a [`crate::statement::BoundStatement`] it only has the locks.
+    /// Returns the query that reads the result. Outside of a bound statement, the locks are only noted.
     pub(super) fn locked(&mut self, query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
         // Releases have stored views with locks that cannot be taken.
         let unlocked = self.is_in_view().then(|| query.clone());

@@ -85,7 +85,7 @@ pub(crate) struct TriggerCall<'a> {
     pub rows: Option<(&'a RecordBatch, &'a RecordBatch)>,
     /// Rows that the triggers must not change.
     pub pending: Option<PendingRows>,
-    /// Whether the action of a foreign key fires them. In PostgreSQL that is a trigger, which `pg_trigger_depth` counts.
+    /// Whether the action of a foreign key fires them. `pg_trigger_depth` counts it as a trigger.
     pub is_within_action: bool,
 }
 
