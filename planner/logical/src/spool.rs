@@ -37,7 +37,7 @@ pub struct StoredRows {
     pub parts: BTreeMap<usize, Arc<dyn TableProvider>>,
     /// The rows that a query reads in place of FROM.
     pub input: Option<Arc<dyn TableProvider>>,
-    /// Whether the plans are only shown, so that no part has run.
+    /// Whether the statement has parts that write or lock rows, and EXPLAIN has not run them.
     pub is_explained: bool,
 }
 

@@ -39,6 +39,7 @@ async fn every_form_locks_its_rows_and_no_others() {
     for (explain, count) in [("EXPLAIN", "0"), ("EXPLAIN ANALYZE", "1")] {
         let plan = holder.rows(&format!("{explain} {moved}")).await.join("\n");
         assert!(plan.starts_with("Insert on u") && plan.contains("Delete on t") && plan.contains("LockRows"), "{plan}");
+        assert!(plan.contains("Changed On: access node"), "{plan}");
         assert_eq!(holder.one("SELECT count(*) FROM u").await, count);
     }
 }

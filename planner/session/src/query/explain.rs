@@ -231,7 +231,7 @@ impl Session {
         let bound = self.dml().authorized(bound, &mut catalog)?;
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
-        context.stored.is_explained = true;
+        context.stored.is_explained = bound.has_steps();
         // The plan of a CTE that only reads is shown within those of its readers.
         let is_shown = |operation: &&BoundOperation| {
             std::ptr::eq(*operation, &bound.main) || !matches!(operation, BoundOperation::Query(_))

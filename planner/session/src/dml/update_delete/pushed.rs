@@ -94,7 +94,8 @@ impl WriteExecutor<'_> {
         let reasons = [
             (!is_enabled, "meridian.enable_change_pushdown is off"),
             (
-                self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
+                context.stored.is_explained
+                    || self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
                 "the statement has several parts",
             ),
             (catalog.view.table(table.id).is_none_or(|of| of.kind != table.kind), "the partitioning is not committed"),
