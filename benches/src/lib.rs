@@ -7,7 +7,7 @@
 //! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster,
 //! and `large_cluster` the planner and placement on it.
 //! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
-//! `keys` measures single rows by key, and runs pgbench.
+//! `keys` measures single rows by key, and runs pgbench. `growth` measures the planning of long and deep expressions.
 //! `scale` measures the costs that must not grow with slots, chunks or tables, and `tier` the scans of tiered chunks.
 //! `repair` runs many data nodes, and loses one.
 
@@ -24,6 +24,7 @@ pub mod hypertables;
 pub mod keys;
 pub mod mixed;
 pub mod planning;
+pub mod growth;
 pub mod process;
 pub mod backup;
 pub mod repair;

@@ -14,7 +14,9 @@ use benches::repair::{self, Repair};
 use benches::scale::{self, Scale};
 use benches::tier::{self, Tiering};
 use benches::tsbs::{Generator, Workload};
-use benches::{changes, compress, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk};
+use benches::{
+    changes, compress, growth, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk,
+};
 use clap::{Args, Parser, Subcommand};
 use meridian_client::WriterOptions;
 use tokio::runtime::{Builder, Runtime};
@@ -133,6 +135,13 @@ enum Command {
         /// Compress the loaded rows first.
         #[arg(long)]
         compress: bool,
+    },
+    /// Grows each kind of expression, and compares the time of each size with that of the size before.
+    Growth {
+        #[command(flatten)]
+        server: Server,
+        #[arg(long, value_delimiter = ',', default_value = "10,100,1000")]
+        sizes: Vec<usize>,
     },
     /// Takes a small SELECT apart into protocol, planning and execution, on what `ingest` loaded.
     Planning {
@@ -437,6 +446,7 @@ async fn run(command: Command) -> Result<(), Error> {
             let mixed = Mixed { url, workload, rate, batch_rows, connections, scanners, phase, compress };
             report::print(&mixed::run(&mixed).await?, server.json);
         }
+        Command::Growth { server, sizes } => report::print(&growth::run(&server.url, &sizes).await?, server.json),
         Command::Planning { server, shape, runs } => {
             report::print(&planning::run(&server.url, shape.workload(), runs.max(1)).await?, server.json);
         }

@@ -192,6 +192,8 @@ pub struct Settings {
     told_for: Option<Values>,
     /// The state of `random()` after `setseed`, which no rollback undoes.
     pub random: Option<Random>,
+    /// Whether the client gets Arrow, in which a numeric that can be infinite would be a text instead of a decimal.
+    pub keeps_decimals: bool,
 }
 
 #[derive(Clone, Debug)]

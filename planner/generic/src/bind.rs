@@ -29,6 +29,7 @@ use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{FirstRowsExec, SeriesJoinExec, TreeWalk, is_known_scalar};
 use meridian_planner_logical::functions::is_lasting;
 use meridian_planner_logical::functions::plan_parameter::number_of;
+use meridian_planner_logical::serial::SerialExec;
 use meridian_planner_physical::aggregates::rebuilt;
 use meridian_planner_physical::joins::has_joins;
 use meridian_planner_physical::keyed::KeyedExec;
@@ -184,6 +185,7 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
     let moves = plan.is::<RepartitionExec>()
         || plan.is::<CoalescePartitionsExec>()
         || plan.is::<SortPreservingMergeExec>()
+        || plan.is::<SerialExec>()
         || plan.is::<UnionExec>()
         || plan.is::<InterleaveExec>();
     let gathers = plan.is::<AggregateExec>()

@@ -66,7 +66,8 @@ fn key_of_constants(
     key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
     let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
-    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins];
+    let flags =
+        [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins, environment.settings().keeps_decimals];
     catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
     key.extend(flags.map(u8::from));
     for (index, constant) in fingerprint.constants().iter().enumerate() {

@@ -15,6 +15,8 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::checkpoint_before;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 
+use crate::functions::closure::terms_of;
+
 /// Most operators of a plan, with all copies of its CTEs and views. The longest UNION has a quarter of them.
 const OPERATORS_MAX: usize = 50_000;
 /// Most terms that the copies of computed columns add to a condition in one step down.
@@ -122,16 +124,6 @@ pub(crate) fn check_casts(plan: &LogicalPlan) -> Result<()> {
 
 fn too_complex(detail: String) -> DataFusionError {
     external(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail))
-}
-
-pub(crate) fn terms_of(expr: &Expr) -> usize {
-    let mut terms = 0;
-    // The closure never fails.
-    let _ = expr.apply(|_| {
-        terms += 1;
-        Ok(TreeNodeRecursion::Continue)
-    });
-    terms
 }
 
 /// Whether a condition would grow too much on its way through all projections of a physical plan.

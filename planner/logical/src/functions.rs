@@ -61,6 +61,7 @@ pub(crate) fn is_total(function: &ScalarUDF) -> bool {
 
 fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
     stated_by::<convert::Convert>(function)
+        .or_else(|| stated_by::<closure::Closure>(function))
         .or_else(|| stated_by::<json::ToJson>(function))
         .or_else(|| stated_by::<quantified::Quantified>(function))
         .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))

@@ -4,10 +4,11 @@
 //!
 //! Modules in order; each uses only those above it.
 
-mod expansion;
 pub mod parameters;
 pub mod functions;
+mod expansion;
 mod gap_filling;
+pub mod serial;
 mod rules;
 pub mod state;
 pub mod generic_plan;

@@ -6,6 +6,7 @@
 mod value;
 mod kernels;
 mod closures;
+mod side_effects;
 mod numbers;
 mod records;
 mod texts;
@@ -14,6 +15,7 @@ mod keys;
 mod json;
 mod verbatim;
 mod domains;
+mod infinities;
 mod calls;
 mod choices;
 mod aggregates;
@@ -25,9 +27,9 @@ mod gaps;
 mod groups;
 mod ctes;
 mod set_operations;
+mod pull_up;
 mod from;
 mod limits;
-mod side_effects;
 mod select;
 mod outputs;
 mod writes;
@@ -47,7 +49,9 @@ use meridian_planner_binder::tree;
 use meridian_planner_syntax::output_names::HIDDEN;
 
 use self::ctes::CteRows;
+use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
+use self::side_effects::StateAccess;
 pub(crate) use self::value::Value;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::relations::Relations;
@@ -91,6 +95,11 @@ pub(crate) struct Lowering<'a> {
     pub has_awaited_calls: bool,
     /// Whether the statement itself calls `setseed`.
     has_seed: bool,
+    /// The kinds of calls that must keep step with other operators, row by row.
+    pub interleaved: Vec<StateAccess>,
+    /// Levels of the highest operand so far of the expression at hand.
+    height: usize,
+    infinite_times: InfiniteTimes,
 }
 
 /// The values of one level's columns, aggregates, windows and sets in the plan that is being built.
@@ -136,6 +145,9 @@ impl<'a> Lowering<'a> {
             has_subqueries: false,
             has_awaited_calls: false,
             has_seed: false,
+            interleaved: Vec::new(),
+            height: 0,
+            infinite_times: InfiniteTimes::default(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Turns our logical operators into physical ones: gap filling, the as-of join and the security barrier.
+//! Turns our logical operators into physical ones: gap filling, as-of joins, security barriers and serial reads.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,6 +20,7 @@ use meridian_planner_base::at_once::Planned;
 use crate::gap_filling::node::GapFill;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::AsOfJoin;
+use crate::serial::Serial;
 
 /// DataFusion's planner, with our operators.
 #[derive(Debug)]
@@ -50,6 +51,7 @@ impl ExtensionPlanner for Planner {
         Box::pin(ready(match node.as_any().downcast_ref::<AsOfJoin>() {
             Some(join) => join.physical(inputs).map(Some),
             None if node.as_any().is::<SecurityBarrier>() => BarrierExec::over(inputs).map(Some),
+            None if let Some(serial) = node.as_any().downcast_ref::<Serial>() => Ok(Some(serial.physical(inputs))),
             None => Self::plan_gaps(node, inputs),
         }))
     }

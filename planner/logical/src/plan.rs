@@ -34,11 +34,12 @@ use crate::rules::awaited_sorts::project_awaited_keys;
 use crate::rules::decorrelate::Decorrelate;
 use crate::rules::effects::{blocking, obey_conditions};
 use crate::rules::guards::{guard, guard_plan};
-use crate::rules::inherited_order::order_limited_unions;
 use crate::rules::lateral_sets::LateralSets;
 use crate::rules::long_lists::{halve_long_lists, without_long_lists};
 use crate::rules::nested_cases::{split_cases, split_cases_of_plan};
 use crate::rules::null_keys::with_null_keys;
+use crate::rules::row_by_row::split_batches;
+use crate::rules::serial_unions::order_unions;
 use crate::rules::subqueries::SingleRows;
 
 /// The planner of one statement.
@@ -57,6 +58,7 @@ pub struct Planned {
     pub plan: LogicalPlan,
     pub columns: Vec<OutputColumn>,
     has_awaited_calls: bool,
+    needs_single_rows: bool,
 }
 
 /// An expression over single rows, ready to be compiled.
@@ -206,15 +208,21 @@ impl<'a> Planning<'a> {
             let options = self.base.config_options();
             plan = Analyzer::with_rules(rules).execute_and_check(plan, options, |_, _| checkpoint())?;
         }
-        Ok(Planned { plan, columns, has_awaited_calls: lowering.has_awaited_calls })
+        Ok(Planned {
+            plan,
+            columns,
+            has_awaited_calls: lowering.has_awaited_calls,
+            needs_single_rows: !lowering.interleaved.is_empty(),
+        })
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
         let optimize = |plan| self.base.optimizer().optimize(plan, self.base, |_, _| {});
         let plan = interruptible(|| Ok(without_long_lists(planned.plan, optimize)?))?;
         check_casts(&plan)?;
-        let plan = order_limited_unions(plan)?;
-        let plan = halve_long_lists(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)?;
+        let plan = order_unions(project_awaited_keys(with_null_keys(plan, self.base)?)?)?;
+        let plan = if planned.needs_single_rows { split_batches(plan)? } else { plan };
+        let plan = halve_long_lists(guard_plan(plan)?)?;
         let plan = interruptible(|| Ok(split_cases_of_plan(plan, self.base)?))?;
         Ok(if planned.has_awaited_calls { obey_conditions(plan)? } else { plan })
     }

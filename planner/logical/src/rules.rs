@@ -1,15 +1,18 @@
 //! Rules that change the shape of a logical plan: decorrelation, and our additions to DataFusion's optimizer.
 
+pub(crate) mod long_chains;
 pub(crate) mod long_lists;
 pub(crate) mod awaited_sorts;
 pub(crate) mod effects;
 mod bare_columns;
 pub(crate) mod guards;
 pub(crate) mod barrier;
-pub(crate) mod nested_cases;
 pub(crate) mod partial_functions;
+pub(crate) mod nested_cases;
 pub(crate) mod inherited_order;
 pub(crate) mod sorted_inputs;
+pub(crate) mod serial_unions;
+pub(crate) mod row_by_row;
 pub(crate) mod decorrelate;
 pub(crate) mod dependencies;
 mod group_conditions;

@@ -181,6 +181,11 @@ impl Session {
         settings.describe("max_connections", connections_max.to_string());
     }
 
+    /// Keeps decimals in results, for a client that gets Arrow.
+    pub fn keep_decimals(&self) {
+        self.settings().keeps_decimals = true;
+    }
+
     /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
     pub fn begin_statement(&self, query: Option<&str>) {
         self.log_duration();

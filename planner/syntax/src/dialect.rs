@@ -3,6 +3,7 @@
 //! still doubles there is a limit of steps that no sensible statement reaches.
 
 use std::any::TypeId;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_planner_base::supervision::checkpoint;
@@ -14,6 +15,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::ambiguous_words::{TextOrigin, begins_expression, column_named_as_type, is_bare_label, is_table_alias};
 use crate::keywords::keyword;
+use crate::walk::visit_expressions;
 
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
 /// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
@@ -57,6 +59,10 @@ impl Postgres {
         Some(operand.map(|expr| Expr::UnaryOp { op, expr: Box::new(expr) }))
     }
 
+    fn take_step(&self) -> bool {
+        self.steps_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+
     /// `BETWEEN SYMMETRIC a AND b` takes the bounds in either order.
     fn between(&self, parser: &mut Parser, expr: &Expr, between: Between) -> Result<Expr, ParserError> {
         let low = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
@@ -70,6 +76,11 @@ impl Postgres {
         };
         if !between.is_symmetric {
             return Ok(in_order(&low, &high));
+        }
+        // The copies double with each level, so they count as steps.
+        let step = |_: &Expr| if self.take_step() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+        if [expr, &low, &high].into_iter().any(|operand| visit_expressions(operand, step).is_break()) {
+            return Err(ParserError::RecursionLimitExceeded);
         }
         let (left, right) = (Box::new(in_order(&low, &high)), Box::new(in_order(&high, &low)));
         let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
@@ -164,9 +175,7 @@ impl Dialect for Postgres {
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         checkpoint();
-        let take = |left: usize| left.checked_sub(1);
-        let taken = self.steps_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        if taken.is_err() {
+        if !self.take_step() {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
         if is_values(parser) || is_compound_query(parser) {

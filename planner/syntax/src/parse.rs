@@ -758,7 +758,7 @@ mod tests {
         let nested = |open: &str, close: &str| format!("select {}1{}", open.repeat(40), close.repeat(40));
         assert!(parse(&nested("abs(", ")")).is_ok());
         assert!(parse(&nested("greatest(1, ", ", 2)")).is_ok());
-        let deep = format!("select {}true", "not (".repeat(200));
+        let deep = format!("select {}true", "not (".repeat(5000));
         assert_eq!(refusal(&deep).0, "54001");
     }
 

@@ -11,12 +11,9 @@ use sqlparser::tokenizer::Word;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace};
 use std::sync::OnceLock;
 
-/// Maximum number of operators in one expression. Each of them adds a level to the tree, which later passes traverse
-/// recursively.
-const OPERATORS_MAX: usize = 2000;
-/// Maximum number of operators in one sum, product or concatenation. The time to find its type grows with the third
-/// power of that number.
-const ARITHMETIC_MAX: usize = 250;
+/// Maximum number of operators and brackets on one path into an expression. Each of them may add a level to the tree,
+/// which later passes traverse recursively.
+const DEPTH_MAX: usize = 4096;
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -144,67 +141,63 @@ pub(crate) fn split(tokens: Vec<TokenWithSpan>) -> Vec<Vec<TokenWithSpan>> {
 }
 
 fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    let mut open = vec![Operators::default()];
+    let (mut level, mut outer) = (DepthBound::default(), Vec::new());
     for token in tokens {
         match &token.token {
-            Token::LParen | Token::LBracket => open.push(Operators::default()),
-            Token::RParen | Token::RBracket if open.len() > 1 => {
-                open.pop();
+            Token::LParen | Token::LBracket => outer.push(std::mem::take(&mut level)),
+            Token::RParen | Token::RBracket if let Some(around) = outer.pop() => {
+                level = DepthBound { bracket: around.bracket.max(level.deepest + 1), ..around };
+                level.operators += usize::from(token.token == Token::RBracket);
             }
-            token => {
-                if let Some(operators) = open.last_mut() {
-                    operators.count(token);
-                }
-            }
+            token => level.count(token),
         }
-        let operators = open.last().copied().unwrap_or_default();
-        if operators.all.max(open.len()) > OPERATORS_MAX {
-            return Err(too_complex(format!("An expression has more than {OPERATORS_MAX} operators.")));
-        }
-        if operators.arithmetic > ARITHMETIC_MAX {
-            return Err(too_complex(format!("A term has more than {ARITHMETIC_MAX} operators.")));
+        level.term = level.term.max(level.operators + level.bracket);
+        level.deepest = level.deepest.max(level.junctions + level.term);
+        if level.deepest + outer.len() > DEPTH_MAX {
+            return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex")
+                .with_detail(format!("An expression chains or nests more than {DEPTH_MAX} operators.")));
         }
     }
     Ok(())
 }
 
-fn too_complex(detail: String) -> SqlError {
-    SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail)
-}
-
-/// Numbers of operators since the last parenthesis or comma.
+/// Bounds the depth of the trees within one pair of brackets. A term lies between ANDs, ORs or the like.
 #[derive(Clone, Copy, Default)]
-struct Operators {
-    all: usize,
-    /// Number of operators since the last comparison, AND, OR or the like.
-    arithmetic: usize,
+struct DepthBound {
+    deepest: usize,
+    /// Number of ANDs, ORs and the like since the last comma.
+    junctions: usize,
+    /// Depth of the deepest term since the last comma.
+    term: usize,
+    /// Number of operators in the current term.
+    operators: usize,
+    /// Depth of the deepest brackets in the current term.
+    bracket: usize,
 }
 
-impl Operators {
+impl DepthBound {
     fn count(&mut self, token: &Token) {
+        use sqlparser::keywords::Keyword::{AND, AT, COLLATE, EXCEPT, INTERSECT, IS, JOIN, NOT, OR, UNION};
         match token {
-            Token::Comma | Token::SemiColon => *self = Self::default(),
-            Token::Word(word) if word.quote_style.is_none() => {
-                let operator = ["AND", "OR", "NOT", "UNION", "EXCEPT", "INTERSECT", "JOIN", "IS"];
-                if operator.iter().any(|name| word.value.eq_ignore_ascii_case(name)) {
-                    *self = Self { all: self.all + 1, arithmetic: 0 };
+            Token::Comma | Token::SemiColon => *self = Self { deepest: self.deepest, ..Self::default() },
+            Token::Word(word) => match word.keyword {
+                AND | OR | UNION | EXCEPT | INTERSECT | JOIN => {
+                    *self = Self { junctions: self.junctions + 1, operators: 0, bracket: 0, ..*self };
                 }
-            }
-            token if is_comparison(token) => *self = Self { all: self.all + 1, arithmetic: 0 },
-            token if is_operator(token) => *self = Self { all: self.all + 1, arithmetic: self.arithmetic + 1 },
-            _ => {}
+                NOT | IS | AT | COLLATE => self.operators += 1,
+                _ => {}
+            },
+            token => self.operators += usize::from(is_operator(token)),
         }
     }
-}
-
-fn is_comparison(token: &Token) -> bool {
-    matches!(token, Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq)
 }
 
 fn is_operator(token: &Token) -> bool {
     use Token::{Arrow, Caret, CustomBinaryOperator, Div, DoubleColon, LongArrow, Minus, Mod, Mul, Plus, StringConcat};
     matches!(token, Plus | Minus | Mul | Div | Mod | Caret | StringConcat | DoubleColon)
         || matches!(token, Arrow | LongArrow | CustomBinaryOperator(_))
+        || matches!(token, Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq)
+        || matches!(token, Token::Pipe | Token::Ampersand | Token::Sharp | Token::ShiftLeft | Token::ShiftRight)
 }
 
 /// The byte offset of a location; the length of the text if the location is unknown or after the end.
@@ -480,11 +473,11 @@ mod tests {
 
     #[test]
     fn endless_expressions_are_refused() {
-        let text = format!("select 1{}", " + 1".repeat(ARITHMETIC_MAX + 1));
+        let text = format!("select 1{}", " + 1".repeat(DEPTH_MAX + 1));
         assert_eq!(tokenize(&text).unwrap_err().sqlstate, "54001");
         let text = |conditions: usize| format!("select true{}", " and a + 1 > 0".repeat(conditions));
-        assert_eq!(tokenize(&text(OPERATORS_MAX / 2)).unwrap_err().sqlstate, "54001");
-        assert!(tokenize(&text(OPERATORS_MAX / 4)).is_ok());
+        assert_eq!(tokenize(&text(DEPTH_MAX)).unwrap_err().sqlstate, "54001");
+        assert!(tokenize(&text(DEPTH_MAX / 2)).is_ok());
         assert!(tokenize(&format!("select {}1", "1 + 1, ".repeat(5000))).is_ok());
         assert_eq!(tokenize(&"(".repeat(5000)).unwrap_err().sqlstate, "54001");
     }

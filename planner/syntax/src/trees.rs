@@ -21,7 +21,7 @@ use crate::unbuilt::unbuilt_form;
 use crate::write_spellings::respelled_writes;
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
-const RECURSION_MAX: usize = 100;
+const RECURSION_MAX: usize = 3072;
 
 /// Parses the tokens of a single query.
 pub(crate) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
@@ -54,8 +54,9 @@ fn query_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Resul
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     let tokens = tokenize(text)?;
     let dialect = Postgres::for_tokens(tokens.len()).with_origin(TextOrigin::Printed);
-    let mut parser =
-        Parser::new(&dialect).with_tokens_with_locations(respelled_queries(respelled(with_selects(&tokens))));
+    let mut parser = Parser::new(&dialect)
+        .with_recursion_limit(RECURSION_MAX)
+        .with_tokens_with_locations(respelled_queries(respelled(with_selects(&tokens))));
     let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
     Ok(expr)
 }

@@ -43,6 +43,50 @@ async fn long_conditions_are_answered() {
     node.assert_no_panic();
 }
 
+fn grown(template: &str, size: usize) -> String {
+    let copy = |part: &str, at: usize| part.replace('#', &(at + 1).to_string()).replace('@', &at.to_string());
+    let parts = template.split(['{', '}']).zip([1, size].into_iter().cycle());
+    parts.flat_map(|(part, count)| (0..count).map(move |at| copy(part, at))).collect()
+}
+
+/// Runs the statements of `bench growth`. A cost that doubles with each part would never end.
+async fn check_growth(size: usize, is_chosen: impl Fn(&str) -> bool) {
+    let node = Node::start();
+    let sql = node.connect().await;
+    let mut statements =
+        include_str!("../../../benches/src/growth.sql").lines().filter_map(|line| line.split_once(": "));
+    sql.run(statements.next().unwrap().1).await;
+    for (name, template) in statements.filter(|(name, _)| is_chosen(name)) {
+        if name.ends_with("(limited)") {
+            assert_eq!(sql.fail(&grown(template, size)).await.0, "54001", "{name}");
+        } else {
+            assert_eq!(sql.rows(&grown(template, size)).await.len(), 1, "{name}");
+        }
+    }
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn nested_forms_do_not_double_with_each_level() {
+    check_growth(40, |name| name.starts_with("nested") || name.starts_with("CASE in")).await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: a long run"]
+async fn each_kind_of_expression_is_answered_at_any_size() {
+    check_growth(std::env::var("GROWTH_SIZE").map_or(100, |size| size.parse().unwrap()), |_| true).await;
+}
+
+#[tokio::test]
+async fn a_thousand_levels_give_their_value() {
+    let (node, sql) = start().await;
+    for (template, expected) in [("n{ + #}", "500501"), ("{abs(}-n{)}", "1")] {
+        let query = format!("SELECT {} FROM h WHERE n = 1 ORDER BY 1", grown(template, 1000));
+        assert_eq!(sql.one(&query).await, expected, "{template}");
+    }
+    node.assert_no_panic();
+}
+
 #[tokio::test]
 async fn conditions_that_may_fail_nest_as_deep_as_others() {
     let (node, sql) = start().await;
@@ -69,9 +113,9 @@ async fn what_nests_too_deep_is_refused_soon() {
     };
     for statement in [
         nested("(SELECT ", "1", ")", 40),
-        nested("NOT (", "true", ")", 200),
-        nested("", "n", " + 1", 400),
-        nested("", "n", "::text || 'a'", 400),
+        nested("NOT (", "true", ")", 5000),
+        nested("", "n", " + 1", 5000),
+        nested("", "n", "::text || 'a'", 5000),
         format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(30), ")".repeat(30)),
     ] {
         let begin = Instant::now();

@@ -4,7 +4,7 @@ use sqlparser::ast;
 
 use super::Binder;
 use super::errors::syntax;
-use super::operators::compared_as;
+use super::operators::{compared_as, may_copy};
 use crate::Result;
 use crate::casts::common_type;
 use crate::tree::{Case, Choice, Expr, Node};
@@ -30,14 +30,16 @@ impl Binder<'_> {
         Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Case(Box::new(case)), common.of) })
     }
 
-    /// An operand stays if all branches compare it in one type. Otherwise each branch gets a comparison of its own.
+    /// An operand stays if all branches compare it in one type, or if it cannot be copied. Otherwise each branch gets a
+    /// comparison of its own.
     fn conditions_of(&mut self, case: &mut Case) -> Result<()> {
         let operand = case.operand.take();
         let mut shared = None;
         if let Some(operand) = &operand {
             let types = case.branches.iter().map(|(value, _)| compared_as("=", operand, value));
             let types = types.collect::<Result<Vec<_>>>()?;
-            let are_alike = types.iter().all(|of| *of == types[0]) || types.iter().all(Type::is_integer);
+            let are_alike =
+                types.iter().all(|of| *of == types[0]) || types.iter().all(Type::is_integer) || !may_copy(operand);
             shared = common_type(&types).ok().filter(|of| are_alike && !matches!(of, Type::Record(_)));
         }
         for (when, _) in &mut case.branches {

@@ -6,7 +6,7 @@ use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::Binder;
-use super::operators::{and, are_rows, compared_as, not, or};
+use super::operators::{and, are_rows, compared_as, is_long, not, or};
 use crate::Result;
 use crate::casts::common_type;
 use crate::tree::{Expr, Node, Test};
@@ -75,24 +75,29 @@ impl Binder<'_> {
         Ok(if is_negated { or(terms) } else { and(terms) })
     }
 
-    /// Two or more items without columns are converted to a common type with the value. Others are compared one by one.
+    /// Two or more items without columns are converted to a common type with the value. Others are compared one by one,
+    /// unless the value is too long to be copied.
     pub(super) fn in_list(&mut self, value: &ast::Expr, list: &[ast::Expr], is_negated: bool) -> Result<Expr> {
-        let (value, symbol) = (self.expr(value)?, if is_negated { "<>" } else { "=" });
+        let (mut value, symbol) = (self.expr(value)?, if is_negated { "<>" } else { "=" });
         let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>>>()?;
-        let (mut fixed, mut single): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| !item.reads_level(0));
+        let is_shared = is_long(&value);
+        let (mut fixed, mut single): (Vec<_>, Vec<_>) =
+            items.into_iter().partition(|item| is_shared || !item.reads_level(0));
         let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.of)).ok();
         let mut terms = Vec::new();
         match common.filter(|of| fixed.len() > 1 && !matches!(of, Type::Record(_))) {
             Some(common) => {
                 let sample = Expr { place: fixed[0].place, ..Expr::new(Node::Literal(None), common.clone()) };
                 let of = compared_as(symbol, &value, &sample)?;
-                let mut all = vec![self.implicit(value.clone(), &of)?];
+                let place = value.place;
+                let subject = if single.is_empty() { std::mem::replace(&mut value, sample) } else { value.clone() };
+                let mut all = vec![self.implicit(subject, &of)?];
                 for item in fixed {
                     checkpoint();
                     let item = self.implicit(item, &common)?;
                     all.push(self.implicit(item, &of)?);
                 }
-                let found = Expr { place: value.place, ..Expr::new(Node::In(all), Type::Bool) };
+                let found = Expr { place, ..Expr::new(Node::In(all), Type::Bool) };
                 terms.push(if is_negated { not(found) } else { found });
             }
             None => {

@@ -15,6 +15,7 @@ use super::scope::Recursion;
 use crate::Result;
 use crate::casts::{Context, is_allowed};
 use crate::output::ColumnUse;
+use crate::registry::Volatility;
 use crate::tree::{Cte, Query, Source, Step};
 use crate::types::Field;
 
@@ -31,10 +32,9 @@ impl Binder<'_> {
             return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place_of(again.alias.name.span)));
         }
         let mut unbound: Vec<&ast::Cte> = with.cte_tables.iter().collect();
-        let sees_later = with.recursive && self.statement.is_some();
         while !unbound.is_empty() {
-            let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
-            if sees_later {
+            let written = unbound.remove(if with.recursive { first_independent(&unbound) } else { 0 });
+            if with.recursive {
                 self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
             self.level().recursion =
@@ -137,7 +137,9 @@ impl Binder<'_> {
             }
             is_in_recursion |= level.recursion.as_ref().is_some_and(|recursion| recursion.columns.is_some());
             if let Some((index, cte)) = level.query.ctes.iter_mut().enumerate().find(|(_, cte)| cte.name == name) {
-                cte.uses += 1 + usize::from(is_in_recursion);
+                // A plan may repeat the subquery of an expression.
+                let is_repeated = self.nesting.subqueries > 0 && cte.query.volatility >= Volatility::Volatile;
+                cte.uses += 1 + usize::from(is_in_recursion || is_repeated);
                 found = Some((cte.columns.clone(), Source::Cte { up, index }, cte.query.volatility, cte.may_vary()));
                 break;
             }

@@ -8,12 +8,16 @@ use super::Binder;
 use super::errors::{before, no_operator, syntax};
 use crate::Result;
 use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
-use crate::registry::{self, Comparison};
+use crate::registry::{self, Comparison, Volatility};
 use crate::tree::{Call, Expr, Node};
-use crate::types::Type;
+use crate::types::{Field, Type};
 
 /// The operator of text search, which we have only for JSON paths.
 const TEXT_SEARCH: &str = "@@";
+/// Most parts of an operand that is copied into several comparisons. Nested forms would double with each level.
+const COPIED_PARTS_MAX: usize = 64;
+/// Most fields of ordered rows that become nested ORs, whose comparisons can prune.
+const NESTED_FIELDS_MAX: usize = 8;
 
 impl Binder<'_> {
     pub(super) fn binary(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Expr> {
@@ -88,6 +92,9 @@ impl Binder<'_> {
             let terms = terms.collect::<Result<_>>()?;
             return Ok(if comparison == Comparison::Eq { and(terms) } else { or(terms) });
         }
+        if pairs.len() > NESTED_FIELDS_MAX || !pairs.iter().all(|(left, right)| may_copy(left) && may_copy(right)) {
+            return self.order_rows(comparison.symbol(), pairs);
+        }
         let strict = if matches!(comparison, Comparison::Lt | Comparison::LtEq) { "<" } else { ">" };
         let (left, right) = pairs.pop().ok_or_else(|| SqlError::unsupported("cannot compare rows of zero length"))?;
         let mut rest = self.operate(comparison.symbol(), left, right)?;
@@ -96,6 +103,19 @@ impl Binder<'_> {
             rest = or(vec![decides, and(vec![self.operate("=", left, right)?, rest])]);
         }
         Ok(rest)
+    }
+
+    /// One operator between two rows whose fields have the same types.
+    fn order_rows(&mut self, symbol: &str, pairs: Vec<(Expr, Expr)>) -> Result<Expr> {
+        let pairs =
+            pairs.into_iter().map(|(left, right)| self.comparable(symbol, left, right).map(<(Expr, Expr)>::from));
+        let (left, right): (Vec<Expr>, Vec<Expr>) = pairs.collect::<Result<_>>()?;
+        let fields = (1..).zip(&left).map(|(number, field)| Field::new(format!("f{number}"), field.of.clone()));
+        let of = Type::record(fields.collect());
+        self.operator(
+            symbol,
+            [left, right].map(|fields| Expr::new(Node::Row { fields, marker: None }, of.clone())).into(),
+        )
     }
 
     pub(super) fn pairs(&mut self, left: Expr, right: Expr) -> Result<Vec<(Expr, Expr)>> {
@@ -150,6 +170,19 @@ impl Binder<'_> {
         }
         self.built_in("overlaps", values)
     }
+}
+
+/// Whether an operand may be evaluated once for each of several comparisons.
+pub(super) fn may_copy(operand: &Expr) -> bool {
+    !is_long(operand) && operand.volatility() < Volatility::Volatile
+}
+
+pub(super) fn is_long(operand: &Expr) -> bool {
+    let mut parts = 0;
+    operand.any(&mut |_, _| {
+        parts += 1;
+        parts > COPIED_PARTS_MAX
+    })
 }
 
 /// The type to which a comparison converts both operands.

@@ -1,7 +1,7 @@
 //! A compiled expression as a function. Its first input is a value, or each element of an array. The others are the
 //! values that it takes from its surroundings.
 
-use std::hash::{Hash, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::iter::repeat_n;
 use std::sync::Arc;
 
@@ -16,16 +16,23 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_fragment::TreeWalk;
+use meridian_hyperfunctions::properties::Properties;
 use meridian_hyperfunctions::string_budget::column_of;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::block_on;
+use meridian_planner_binder::deeper;
 use tokio::sync::Mutex;
+
+/// Longest body that a name shows. The names of nested closures would otherwise grow with each level.
+const SHOWN_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Over {
     Value,
     /// Like `Value`, but the whole body is evaluated for one row before the next.
     Rows,
+    /// Like `Value`, but the operator of the call is to get one row at a time.
+    SingleRows,
     /// The elements of the outermost dimension. Each further dimension has a closure within the body.
     Elements,
 }
@@ -42,6 +49,11 @@ pub(crate) struct Closure {
     signature: Signature,
     /// Lock that keeps the rows of parallel partitions from running at the same time.
     serial: Mutex<()>,
+    /// Size of the body, with the bodies of the closures in it.
+    pub terms: usize,
+    needs_single_rows: bool,
+    pub is_partial: bool,
+    pub is_lasting: bool,
 }
 
 impl Closure {
@@ -52,9 +64,20 @@ impl Closure {
         inputs: SchemaRef,
         body_type: DataType,
     ) -> Self {
-        let name = format!("{}[{body}]", if over == Over::Elements { "each" } else { "once" });
-        let volatility = if body.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
+        let mut shown = body.to_string();
+        if shown.len() > SHOWN_BYTES_MAX {
+            let mut hasher = DefaultHasher::new();
+            shown.hash(&mut hasher);
+            shown = format!("{:016x}", hasher.finish());
+        }
+        let name = format!("{}[{shown}]", if over == Over::Elements { "each" } else { "once" });
+        let is_volatile = over == Over::SingleRows || body.is_volatile();
+        let volatility = if is_volatile { Volatility::Volatile } else { Volatility::Immutable };
         Self {
+            terms: terms_of(&body),
+            needs_single_rows: over == Over::SingleRows || needs_single_rows(&body),
+            is_partial: true,
+            is_lasting: false,
             over,
             body,
             compiled,
@@ -66,8 +89,8 @@ impl Closure {
         }
     }
 
-    pub(crate) fn body(&self) -> &Expr {
-        &self.body
+    pub(crate) fn called_by(expr: &Expr) -> Option<&Self> {
+        if let Expr::ScalarFunction(call) = expr { call.func.inner().downcast_ref() } else { None }
     }
 
     fn row_by_row(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -87,7 +110,7 @@ impl Closure {
         let held = |(column, field): (&ArrayRef, &FieldRef)| cast(column, field.data_type());
         let columns = columns.iter().zip(self.inputs.fields()).map(held).collect::<Result<_, _>>()?;
         let batch = RecordBatch::try_new(Arc::clone(&self.inputs), columns)?;
-        Ok(cast(&column_of(&self.compiled.evaluate(&batch)?, batch.num_rows())?, &self.body_type)?)
+        Ok(cast(&column_of(&deeper(|| self.compiled.evaluate(&batch))?, batch.num_rows())?, &self.body_type)?)
     }
 
     fn of_elements(&self, arrays: &ArrayRef, others: &[ColumnarValue]) -> Result<ArrayRef> {
@@ -117,7 +140,9 @@ impl Closure {
 
 impl PartialEq for Closure {
     fn eq(&self, other: &Self) -> bool {
-        (self.over, &self.body, &self.inputs) == (other.over, &other.body, &other.inputs)
+        std::ptr::eq(self, other)
+            || (self.over, &self.name, &self.inputs, &self.body)
+                == (other.over, &other.name, &other.inputs, &other.body)
     }
 }
 
@@ -125,7 +150,7 @@ impl Eq for Closure {}
 
 impl Hash for Closure {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.over, &self.body).hash(state);
+        self.name.hash(state);
     }
 }
 
@@ -140,7 +165,7 @@ impl ScalarUDFImpl for Closure {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.over {
-            Over::Value | Over::Rows => self.body_type.clone(),
+            Over::Value | Over::Rows | Over::SingleRows => self.body_type.clone(),
             Over::Elements => DataType::new_list(self.body_type.clone(), true),
         })
     }
@@ -151,7 +176,9 @@ impl ScalarUDFImpl for Closure {
         let rows = if is_constant { 1 } else { args.number_rows };
         let column = |arg: &ColumnarValue| column_of(arg, rows);
         let result = match self.over {
-            Over::Value => self.evaluate(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
+            Over::Value | Over::SingleRows => {
+                self.evaluate(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?
+            }
             Over::Rows => self.row_by_row(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
             Over::Elements => self.of_elements(&column(&args.args[0])?, &args.args[1..])?,
         };
@@ -160,6 +187,27 @@ impl ScalarUDFImpl for Closure {
         }
         Ok(ColumnarValue::Array(result))
     }
+}
+
+impl Properties for Closure {
+    fn is_lasting(&self) -> bool {
+        self.is_lasting
+    }
+}
+
+pub(crate) fn needs_single_rows(expr: &Expr) -> bool {
+    expr.exists(|part| Ok(Closure::called_by(part).is_some_and(|closure| closure.needs_single_rows))).unwrap_or(false)
+}
+
+/// The size of an expression. A closure counts with its body, which each copy of its call would evaluate.
+pub(crate) fn terms_of(expr: &Expr) -> usize {
+    let mut terms = 0;
+    // The walk never fails.
+    let _ = expr.apply(|part| {
+        terms += 1 + Closure::called_by(part).map_or(0, |closure| closure.terms);
+        Ok(TreeNodeRecursion::Continue)
+    });
+    terms
 }
 
 /// An argument of a closure, with its type.

@@ -1,22 +1,27 @@
-//! DISTINCT for aggregates that gather several arguments. DataFusion's `array_agg` compares only its own values.
+//! DISTINCT for aggregates that gather several arguments, or equal values with different bytes. DataFusion's
+//! `array_agg` compares only the bytes of its own values.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, ListArray, UInt64Array};
 use arrow::buffer::OffsetBuffer;
-use arrow::compute::{cast, take};
+use arrow::compute::{SortOptions, cast, take};
 use arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 
 /// Takes an array of values and an array with a byte string for each. Keeps the first value of each byte string.
-pub(crate) fn distinct_by() -> ScalarUDF {
-    DistinctBy(Signature::any(2, Volatility::Immutable)).into()
+/// With an `order`, the values are sorted by their byte strings.
+pub(crate) fn distinct_by(order: Option<SortOptions>) -> ScalarUDF {
+    DistinctBy { signature: Signature::any(2, Volatility::Immutable), order }.into()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct DistinctBy(Signature);
+struct DistinctBy {
+    signature: Signature,
+    order: Option<SortOptions>,
+}
 
 impl ScalarUDFImpl for DistinctBy {
     fn name(&self) -> &'static str {
@@ -24,7 +29,7 @@ impl ScalarUDFImpl for DistinctBy {
     }
 
     fn signature(&self) -> &Signature {
-        &self.0
+        &self.signature
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
@@ -40,7 +45,12 @@ impl ScalarUDFImpl for DistinctBy {
             let keys = keys.map(|keys| cast(&keys, &DataType::LargeBinary)).transpose()?;
             let keys = keys.iter().flat_map(|keys| keys.as_binary::<i64>());
             let mut seen = HashSet::new();
-            kept.extend((*start as u64..).zip(keys).filter(|(_, key)| seen.insert(*key)).map(|(place, _)| place));
+            let mut firsts: Vec<_> = (*start as u64..).zip(keys).filter(|(_, key)| seen.insert(*key)).collect();
+            if let Some(order) = self.order {
+                firsts.sort_by(|(_, one), (_, other)| if order.descending { other.cmp(one) } else { one.cmp(other) });
+                firsts.sort_by_key(|(_, key)| key.is_some() == order.nulls_first);
+            }
+            kept.extend(firsts.into_iter().map(|(place, _)| place));
             lengths.push(seen.len());
         }
         let values = take(&values, &UInt64Array::from(kept), None)?;

@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Column;
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
-use datafusion::logical_expr::{Expr, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit};
+use datafusion::logical_expr::{
+    Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit,
+};
+use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Kind, Special};
@@ -22,6 +26,7 @@ use crate::functions::distinct_by::distinct_by;
 use crate::functions::frame_offsets::ComputedFrame;
 use crate::functions::frames::{OfFrame, over_frames};
 use crate::functions::records::row_key;
+use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::is_partial;
 
 /// The kernels that return the value of the row with the least key, and that with the greatest.
@@ -34,9 +39,24 @@ const REVERSIBLE: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
 pub(super) struct Sink {
+    /// Volatile filters, and then volatile arguments. They become columns of the input, since kernels repeat them.
+    pub volatile: [Vec<Expr>; 2],
     pub calls: Vec<Expr>,
     /// Whether the calls need several orders. DataFusion sorts for each `array_agg`, but once for the others.
     pub has_several_orders: bool,
+}
+
+impl Sink {
+    /// The operator's input, with the volatile values that its calls read.
+    pub(super) fn complete(&mut self, input: LogicalPlan) -> Result<LogicalPlan> {
+        std::mem::take(&mut self.volatile).into_iter().filter(|items| !items.is_empty()).try_fold(
+            input,
+            |input, items| {
+                let items = input.schema().columns().into_iter().map(Expr::Column).chain(items).collect();
+                super::projected(input, items)
+            },
+        )
+    }
 }
 
 #[derive(Clone, Default)]
@@ -54,8 +74,8 @@ impl Clauses {
     /// Keeps an argument or a sort key from the rows that FILTER excludes. Windows and sorts compute it for all rows.
     fn guarded(&self, expr: Expr) -> Expr {
         let may_fail = match self.over {
-            Some(_) => !matches!(expr, Expr::Column(_)) && expr.any_column_refs(),
-            None => !self.order.is_empty() && is_partial(&expr),
+            Some(_) => !matches!(expr, Expr::Column(_)) && expr.any_column_refs() || is_partial(&expr),
+            None => (!self.order.is_empty() || has_subquery(&expr)) && is_partial(&expr),
         };
         match self.filter.as_ref().filter(|filter| may_fail && !filter.is_volatile()) {
             Some(filter) => flat_case(None, vec![(Box::new(filter.clone()), Box::new(expr))], None),
@@ -93,6 +113,9 @@ impl Lowering<'_> {
             call.arguments.iter().map(|argument| self.ordered_value(argument)).collect::<Result<Vec<_>>>()?;
         self.align_polymorphic(call, &mut values)?;
         let mut clauses = self.clauses(aggregate, over)?;
+        if call.function.kind == Kind::Aggregate {
+            self.store_volatile(sink, &mut values, &mut clauses);
+        }
         if aggregate.is_distinct && call.function.special() != Some(Special::Count) {
             for (value, argument) in
                 values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.of.is_float())
@@ -166,6 +189,25 @@ impl Lowering<'_> {
             _ => return Err(lost(&call.function.name)),
         };
         self.conform(value, &aggregate.result)
+    }
+
+    fn store_volatile(&mut self, sink: &mut Sink, values: &mut [Value], clauses: &mut Clauses) {
+        if let Some(filter) = clauses.filter.take_if(|filter| filter.is_volatile()) {
+            let (item, column) = self.named("filter", Value::flag(filter));
+            sink.volatile[0].push(item);
+            clauses.filter = Some(column.expr);
+        }
+        for value in values.iter_mut().filter(|value| value.expr.is_volatile()) {
+            let guarded = clauses.filter.iter().fold(value.clone(), |value, filter| value.when(filter.clone(), None));
+            let (item, column) = self.named("argument", guarded);
+            sink.volatile[1].push(item);
+            clauses
+                .order
+                .iter_mut()
+                .filter(|sort| sort.expr == value.expr)
+                .for_each(|sort| sort.expr = column.expr.clone());
+            *value = column;
+        }
     }
 
     fn clauses(&mut self, aggregate: &tree::Aggregate, over: Option<Over>) -> Result<Clauses> {
@@ -285,6 +327,16 @@ impl Lowering<'_> {
         if !clauses.is_distinct {
             return self.gather(sink, value, clauses);
         }
+        if matches!(of.innermost(), Type::Interval | Type::Jsonb | Type::Record(_)) || value.data_type == UNLIMITED {
+            // The aggregate compares bytes. Its few results are compared and sorted again, by their keys.
+            let order = clauses.order.first().map_or([false; 2], |sort| [!sort.asc, sort.nulls_first]);
+            let gathered = self.gather(sink, value, clauses)?;
+            let keys = self.each(gathered.clone(), |lowering, value| {
+                lowering.key(value, of, Use::Part).and_then(|key| lowering.bytes_of(key))
+            })?;
+            let order = SortOptions::new(order[0], order[1]);
+            return self.invoke(&distinct_by(Some(order)), vec![gathered, keys]);
+        }
         let (ranks, clauses) = self.ranked(value, of, clauses)?;
         let gathered = self.gather(sink, ranks, clauses)?;
         self.labels(gathered, &of.clone().array())
@@ -315,7 +367,7 @@ impl Lowering<'_> {
         let values = self.emit(sink, "array_agg", vec![value], &clauses)?;
         let Some(key) = clauses.distinct_key.take() else { return Ok(values) };
         let keys = self.emit(sink, "array_agg", vec![key], &clauses)?;
-        self.invoke(&distinct_by(), vec![values, keys])
+        self.invoke(&distinct_by(None), vec![values, keys])
     }
 
     fn string_agg(&mut self, sink: &mut Sink, [text, delimiter]: [Value; 2], mut clauses: Clauses) -> Result<Value> {

@@ -7,13 +7,13 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_binder::registry::{Absent, Handle, Implementation, Kind, Pattern, Special};
-use meridian_planner_binder::tree::Call;
+use meridian_planner_binder::registry::{Absent, Comparison, Handle, Implementation, Kind, Pattern, Special};
+use meridian_planner_binder::tree::{self, Call, Node};
 use meridian_planner_binder::types::{Field, Type};
 use meridian_planner_syntax::calls::hidden_name;
 
 use super::keys::Use;
-use super::keys::operator_of;
+use super::keys::{compare_fields, operator_of};
 use super::numbers::merged;
 use super::texts::padded;
 use super::value::Typed;
@@ -29,8 +29,31 @@ const SCALE_MAX: i32 = 18;
 
 impl Lowering<'_> {
     pub(super) fn call(&mut self, call: &Call, result: &Type) -> Result<Value> {
+        if let (Implementation::Compare(comparison), [left, right]) =
+            (&call.function.implementation, &call.arguments[..])
+            && let (Node::Row { fields: left, marker: None }, Node::Row { fields: right, marker: None }) =
+                (&left.node, &right.node)
+            && comparison.orders()
+        {
+            return self.order_of_rows(left, right, *comparison);
+        }
         let values = self.values(&call.arguments)?;
-        self.apply(call, values, result)?.pop().ok_or_else(|| lost("a result"))
+        let value = self.once_each(values, &|position| repeats_argument(call, position), &mut |lowering, values| {
+            lowering.apply(call, values, result)?.pop().ok_or_else(|| lost("a result"))
+        })?;
+        self.interleave(call, value)
+    }
+
+    fn order_of_rows(&mut self, left: &[tree::Expr], right: &[tree::Expr], comparison: Comparison) -> Result<Value> {
+        let mut keys = Vec::with_capacity(2 * left.len());
+        for (left, right) in left.iter().zip(right) {
+            let fields = self.values([left, right])?;
+            keys.extend(self.keys(fields, &left.of, Use::Order)?);
+        }
+        self.once_each(keys, &|_| true, &mut |_, keys| {
+            let pairs = keys.chunks(2).map(|pair| (pair[0].expr.clone(), pair[1].expr.clone()));
+            Ok(Value::flag(compare_fields(pairs.collect(), comparison)))
+        })
     }
 
     /// The result for these values of a call's arguments. A set of rows may have one array for each column.
@@ -62,10 +85,7 @@ impl Lowering<'_> {
             }
             Implementation::Kernel(name) => self.kernel(name, values)?,
             Implementation::Keyed(name) => {
-                if matches!(
-                    call.arguments[0].of.innermost(),
-                    Type::Float4 | Type::Float8 | Type::Interval | Type::Jsonb | Type::Packed(_) | Type::Record(_)
-                ) {
+                if is_keyed(&call.arguments[0].of) {
                     for at in 0..2 {
                         values.push(self.key(values[at].clone(), &call.arguments[at].of, Use::Part)?);
                     }
@@ -127,7 +147,7 @@ impl Lowering<'_> {
 
     /// Routines hold enums and OIDs as their texts.
     fn routine(&mut self, routine: &Handle, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
-        let held = |(value, argument): (Value, &meridian_planner_binder::tree::Expr)| {
+        let held = |(value, argument): (Value, &tree::Expr)| {
             let of = held_by_routines(&argument.of);
             let value = self.cast(value, argument.into(), Typed::plain(&of))?;
             self.represent(value, &of.arrow(None))
@@ -260,7 +280,13 @@ impl Lowering<'_> {
                 Ok(units.with(Operator::Modulo, Value::constant(modulus)).when(is_finite, None))
             });
         }
-        if *of != Type::Timestamptz || self.statement.environment.zone().is_none() || name.as_deref() == Some("epoch") {
+        let is_local =
+            *of != Type::Timestamptz || self.statement.environment.zone().is_none() || name.as_deref() == Some("epoch");
+        if kernel == "extract" && self.may_be_infinite(&time) && self.grows_with_time(&unit)? {
+            let time = if is_local { time } else { self.in_zone(time)? };
+            return self.unlimited_part(unit, time);
+        }
+        if is_local {
             return self.kernel(kernel, vec![unit, time]);
         }
         self.once(time, |lowering, time| {
@@ -277,6 +303,26 @@ impl Lowering<'_> {
 
 pub(super) fn pair(values: Vec<Value>) -> Result<[Value; 2]> {
     values.try_into().map_err(|_| lost("an operand"))
+}
+
+fn is_keyed(array: &Type) -> bool {
+    matches!(
+        array.innermost(),
+        Type::Float4 | Type::Float8 | Type::Interval | Type::Jsonb | Type::Packed(_) | Type::Record(_)
+    )
+}
+
+/// Whether the plan of a call mentions an argument several times.
+fn repeats_argument(call: &Call, position: usize) -> bool {
+    let mut mentions = 0;
+    let mut is_repeated = |part: &tree::Expr, _| {
+        mentions += usize::from(matches!(part.node, Node::Column(column) if column.position == position));
+        mentions > 1
+    };
+    match &call.body {
+        Some(body) => body.any(&mut is_repeated),
+        None => matches!(call.function.implementation, Implementation::Keyed(_)) && is_keyed(&call.arguments[0].of),
+    }
 }
 
 fn binary_operator(special: Special) -> Option<Operator> {

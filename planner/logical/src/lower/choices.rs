@@ -41,17 +41,27 @@ impl Lowering<'_> {
         if choice != Choice::Coalesce && !is_keyed {
             return self.kernel(if choice == Choice::Greatest { "greatest" } else { "least" }, values);
         }
+        if choice != Choice::Coalesce {
+            return self.outermost(values, if choice == Choice::Greatest { Operator::Gt } else { Operator::Lt }, of);
+        }
         let mut rest = values.pop().ok_or_else(|| lost("an argument"))?;
         while let Some(value) = values.pop() {
-            rest = self.once(value, |lowering, value| match choice {
-                Choice::Coalesce => Ok(value.clone().when(value.expr.is_not_null(), Some(rest))),
-                _ => lowering.once(rest, |lowering, rest| {
-                    let op = if choice == Choice::Greatest { Operator::Gt } else { Operator::Lt };
-                    let is_beyond = lowering.compare(op, rest.clone(), value.clone(), of)?.expr;
-                    Ok(rest.when(value.expr.clone().is_null().or(is_beyond), Some(value)))
-                }),
-            })?;
+            rest = self.once(value, |_, value| Ok(value.clone().when(value.expr.is_not_null(), Some(rest))))?;
         }
         Ok(rest)
+    }
+
+    /// GREATEST or LEAST as a tournament, whose depth grows only with the logarithm of the number of values.
+    fn outermost(&mut self, mut values: Vec<Value>, op: Operator, of: &Type) -> Result<Value> {
+        if values.len() < 2 {
+            return values.pop().ok_or_else(|| lost("an argument"));
+        }
+        let later = values.split_off(values.len() / 2);
+        let winners = vec![self.outermost(values, op, of)?, self.outermost(later, op, of)?];
+        self.once_each(winners, &|_| true, &mut |lowering, winners| {
+            let [first, second] = pair(winners)?;
+            let is_beyond = lowering.compare(op, second.clone(), first.clone(), of)?.expr;
+            Ok(second.when(first.expr.clone().is_null().or(is_beyond), Some(first)))
+        })
     }
 }

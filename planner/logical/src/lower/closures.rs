@@ -1,26 +1,79 @@
 //! Expressions over a value that is computed once, or over each element of an array. DataFusion can name neither, so
 //! such an expression is compiled into a function of its own.
 
+use std::sync::Arc;
+
 use arrow::datatypes::DataType;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DFSchema};
+use datafusion::logical_expr::Expr;
+use meridian_fragment::TreeWalk;
+use meridian_planner_binder::deeper;
 
 use super::{Lowering, Result, Value};
-use crate::expansion::terms_of;
-use crate::functions::closure::{Over, capture_inputs, input_schema};
+use crate::functions::closure::{Closure, Over, capture_inputs, input_schema, terms_of};
+use crate::functions::simplified;
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::{compile_closure, is_costly_to_type};
 
 /// Most terms of an expression that is written twice. Nested forms would otherwise double a plan with each level.
 const COPIED_TERMS_MAX: usize = 128;
+/// Most levels of an expression that DataFusion sees. Its rules derive the type of each level from all below it, some
+/// of them for each level again. No fragment holds a deeper expression either.
+const HEIGHT_MAX: usize = 36;
+/// Levels that each further closure of a deep expression holds.
+const HEIGHT_STEP: usize = 12;
+/// Most casts in a chain of casts and operators. Each doubles the time that DataFusion takes to compile the chain.
+const CASTS_MAX: usize = 8;
 
-impl Lowering<'_> {
+type SharedBody<'b, 'a> = &'b mut dyn FnMut(&mut Lowering<'a>, Vec<Value>) -> Result<Value>;
+
+impl<'a> Lowering<'a> {
     /// Builds an expression that may use `value` several times.
     pub(super) fn once(&mut self, value: Value, body: impl FnOnce(&mut Self, Value) -> Result<Value>) -> Result<Value> {
-        if terms_of(&value.expr) <= COPIED_TERMS_MAX && !value.expr.is_volatile() {
+        if may_copy(&value) {
             return body(self, value);
         }
         let data_type = value.data_type.clone();
         self.closure(Over::Value, value, data_type, body)
+    }
+
+    /// Like [`Self::once`], for those of several values whose positions pass `is_repeated`.
+    pub(super) fn once_each(
+        &mut self,
+        mut values: Vec<Value>,
+        is_repeated: &dyn Fn(usize) -> bool,
+        body: SharedBody<'_, 'a>,
+    ) -> Result<Value> {
+        let Some(position) = (0..values.len()).find(|at| is_repeated(*at) && !may_copy(&values[*at])) else {
+            return body(self, values);
+        };
+        self.once(values.remove(position), |lowering, value| {
+            values.insert(position, value);
+            deeper(|| lowering.once_each(values, is_repeated, body))
+        })
+    }
+
+    /// Lowers one level of an expression. Compiles the levels so far once they are too many.
+    pub(super) fn bound_height(&mut self, lower: impl FnOnce(&mut Self) -> Result<Value>) -> Result<Value> {
+        let siblings = std::mem::take(&mut self.height);
+        let mut value = deeper(|| lower(self))?;
+        let mut height = self.height + 1;
+        if height > HEIGHT_MAX {
+            // Some levels of the bound tree leave none in the plan.
+            height = height_of(&value.expr);
+        }
+        if height > HEIGHT_MAX || matches!(value.expr, Expr::Cast(_)) && chained_casts(&value.expr) > CASTS_MAX {
+            value = self.opaque(value)?;
+            height = HEIGHT_MAX - HEIGHT_STEP;
+        }
+        self.height = siblings.max(height);
+        Ok(value)
+    }
+
+    /// Compiles a call whose operator is to get one row at a time.
+    pub(super) fn on_single_rows(&mut self, value: Value) -> Result<Value> {
+        self.closure(Over::SingleRows, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// Compiles a deep nest of CASEs, so that the levels around it see only a call.
@@ -61,9 +114,44 @@ impl Lowering<'_> {
         let mut inputs = vec![(variable.expr, variable.data_type)];
         let type_of = |column: &Column| Ok(self.columns.get(column).cloned().unwrap_or(DataType::Null));
         let body = capture_inputs(result.expr, &mut inputs, &type_of)?;
-        let body = guard(body, &DFSchema::try_from(input_schema(&inputs))?)?.data;
+        let schema = Arc::new(DFSchema::try_from(input_schema(&inputs))?);
+        // Some kernels run only in their simplified form. Beside side effects, a constant must not be read early.
+        let is_pure = over == Over::Value && !body.is_volatile();
+        let simple = is_pure.then(|| simplified(self.statement.base, body.clone(), &schema).ok()).flatten();
+        let body = guard(simple.unwrap_or(body), &schema)?.data;
         let function = compile_closure(over, body, result.data_type, &inputs, self.statement.base)?;
         let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| Value::new(expr, data_type));
         self.invoke(&function, [argument].into_iter().chain(captured).collect())
     }
+}
+
+fn may_copy(value: &Value) -> bool {
+    terms_of(&value.expr) <= COPIED_TERMS_MAX && !value.expr.is_volatile()
+}
+
+/// A closure around a long body counts as high, so that the levels above it are compiled in small steps.
+fn height_of(expr: &Expr) -> usize {
+    let own = if Closure::called_by(expr).is_some_and(|closure| closure.terms > HEIGHT_MAX) {
+        HEIGHT_MAX - HEIGHT_STEP
+    } else {
+        0
+    };
+    own.max(1 + most_of_operands(expr, height_of))
+}
+
+fn chained_casts(expr: &Expr) -> usize {
+    match expr {
+        Expr::ScalarFunction(_) => 0,
+        _ => usize::from(matches!(expr, Expr::Cast(_))) + most_of_operands(expr, chained_casts),
+    }
+}
+
+fn most_of_operands(expr: &Expr, measure: fn(&Expr) -> usize) -> usize {
+    let mut most = 0;
+    // The walk never fails.
+    let _ = expr.apply_children(|operand| {
+        most = most.max(deeper(|| measure(operand)));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    most
 }

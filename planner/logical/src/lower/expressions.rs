@@ -7,7 +7,7 @@ use datafusion::logical_expr::{Expr, Operator, lit};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_binder::deeper;
+use meridian_planner_binder::registry::Special;
 use meridian_planner_binder::tree::{self, Node, Test};
 use meridian_planner_binder::types::Type;
 use meridian_proto::packed::Packed;
@@ -41,14 +41,17 @@ impl Lowering<'_> {
             {
                 Err(SqlError::unsupported("a plan with a constant of type timetz is not kept"))
             }
-            Node::Constant(value) => Ok(Value::constant(value.clone())),
+            Node::Constant(value) => {
+                self.infinite_times.note_constant(value);
+                Ok(Value::constant(value.clone()))
+            }
             Node::Literal(None) if expr.of == Type::Unknown => Ok(Value::constant(ScalarValue::Null)),
             Node::Literal(text) => Ok(Value::constant(ScalarValue::Utf8(text.clone()))),
             Node::Parameter(index) => match self.statement.generic {
                 Some(generic) => generic.placeholder(*index, &expr.of).map(|(expr, of)| Value::new(expr, of)),
                 None => Value::null(&expr.of.arrow(None)),
             },
-            _ => deeper(|| self.computed(expr)),
+            _ => self.bound_height(|lowering| lowering.computed(expr)),
         }
     }
 
@@ -56,7 +59,14 @@ impl Lowering<'_> {
         match &expr.node {
             Node::Call(call) => self.call(call, &expr.of),
             Node::Cast(value, _) => {
+                // No integer is infinite, and data nodes cast only a decimal to one.
+                let is_part =
+                    matches!(&value.node, Node::Call(call) if call.function.special() == Some(Special::Extract));
+                let known = (is_part && expr.of.is_integer()).then(|| std::mem::take(&mut self.infinite_times));
                 let lowered = self.value(value)?;
+                if let Some(known) = known {
+                    self.infinite_times = known;
+                }
                 self.cast(lowered, value.as_ref().into(), expr.into())
             }
             Node::TryCast(value) => {

@@ -31,7 +31,7 @@ impl Lowering<'_> {
         conditions: &[&'q tree::Expr],
     ) -> Result<LogicalPlan> {
         match from {
-            From::Relation(index) => self.relation(*index, &query.relations[*index], conditions),
+            From::Relation(index) => self.relation(query, *index, conditions),
             From::Join(join) => deeper(|| self.join(query, join, conditions)),
         }
     }
@@ -56,7 +56,8 @@ impl Lowering<'_> {
             self.has_subqueries = true;
             right = lateral(right)?;
         }
-        let filter = join.condition.as_ref().map(|condition| self.value(condition)).transpose()?.map(|of| of.expr);
+        let filter =
+            join.condition.as_ref().map(|condition| self.ordered_condition(condition)).transpose()?.map(|of| of.expr);
         let kind = match &join.kind {
             JoinKind::Inner => JoinType::Inner,
             JoinKind::Left => JoinType::Left,
@@ -88,7 +89,8 @@ impl Lowering<'_> {
         if own.is_empty() { Ok(plan) } else { filtered(plan, joined(own, Operator::And)) }
     }
 
-    fn relation(&mut self, index: usize, relation: &Relation, conditions: &[&tree::Expr]) -> Result<LogicalPlan> {
+    fn relation(&mut self, query: &Query, index: usize, conditions: &[&tree::Expr]) -> Result<LogicalPlan> {
+        let relation = &query.relations[index];
         self.relations += 1;
         check_relations(self.relations)?;
         let columns = &relation.columns;
@@ -99,11 +101,7 @@ impl Lowering<'_> {
                 let rows = self.apart(|lowering| lowering.rows_of(source, relation, conditions))?;
                 let labels = columns.iter().map(|column| column.name.as_str());
                 let rows = self.project(rows.plan, labels.zip(rows.columns).collect())?;
-                let plan = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(
-                    Arc::new(rows.plan),
-                    self.qualifier(&relation.alias),
-                )?);
-                Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan }
+                self.aliased(rows.plan, query, index)?
             }
         };
         let Rows { mut plan, mut columns } = rows;
@@ -144,6 +142,7 @@ impl Lowering<'_> {
         let provider = table.handle.downcast_ref::<Arc<dyn TableProvider>>().ok_or_else(|| lost("a table"))?;
         let mut plan =
             LogicalPlanBuilder::scan(self.qualifier(alias), provider_as_source(Arc::clone(provider)), None)?.build()?;
+        self.infinite_times.note_table(plan.schema(), table.is_hypertable);
         // The rows of a hypertable belong to its chunks.
         if is_only && table.is_hypertable {
             plan = filtered(plan, lit(false))?;

@@ -29,6 +29,7 @@ impl Lowering<'_> {
         let mut sink = Sink { has_several_orders, ..Sink::default() };
         let aggregates =
             query.aggregates.iter().map(|of| self.aggregate(&mut sink, of, None)).collect::<Result<_>>()?;
+        let input = sink.complete(input)?;
         let types: Vec<&Type> = groups.keys.iter().map(|key| &key.of).collect();
         let (mut plan, keys) = match groups.sets.len() {
             1 => self.aggregated(input, values, &types, sink)?,
@@ -36,7 +37,7 @@ impl Lowering<'_> {
         };
         self.note_keys(groups, &keys, aggregates);
         if let Some(having) = &query.having {
-            plan = filtered(plan, self.value(having)?.expr)?;
+            plan = filtered(plan, self.ordered_condition(having)?.expr)?;
         }
         if let Some(gaps) = gaps {
             plan = self.fill_gaps(plan, gaps, query, &keys)?;

@@ -14,7 +14,7 @@ use meridian_proto::packed::Packed;
 
 use super::numbers::as_decimals;
 use super::value::Typed;
-use super::value::joined;
+use super::value::{flat_case, joined};
 use super::{Lowering, Result, Value};
 use crate::functions::records::row_key;
 
@@ -168,6 +168,19 @@ impl Lowering<'_> {
     pub(super) fn sort<T>(&mut self, value: Value, of: &Type, order: &Order<T>) -> Result<SortExpr> {
         Ok(self.key(value, of, Use::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
     }
+}
+
+/// Compares two rows by the keys of their fields. In an order, the first pair that is unequal or has a NULL decides.
+pub(super) fn compare_fields(mut pairs: Vec<(Expr, Expr)>, comparison: Comparison) -> Expr {
+    let compared = |(left, right)| binary_expr(left, operator_of(comparison), right);
+    if !comparison.orders() || pairs.len() < 2 {
+        let op = if comparison == Comparison::NotEq { Operator::Or } else { Operator::And };
+        return joined(pairs.into_iter().map(compared).collect(), op);
+    }
+    let last = pairs.pop().map(compared);
+    let branch =
+        |pair: (Expr, Expr)| (Box::new(pair.0.clone().eq(pair.1.clone()).is_not_true()), Box::new(compared(pair)));
+    flat_case(None, pairs.into_iter().map(branch).collect(), last)
 }
 
 pub(super) fn operator_of(comparison: Comparison) -> Operator {

@@ -14,9 +14,13 @@ use super::from::after_from;
 use super::keys::Use;
 use super::limits::sorted;
 use super::sets::has_set;
+use super::side_effects::StateAccess;
 use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
+use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
+use crate::rules::guards::may_fail;
+use crate::rules::partial_functions::is_partial;
 use crate::rules::sorted_inputs::keep_sort;
 
 impl Lowering<'_> {
@@ -30,6 +34,9 @@ impl Lowering<'_> {
     }
 
     pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
+        if self.frames.is_empty() && query.volatility == Volatility::Effects {
+            self.interleaved = StateAccess::across_clauses(query);
+        }
         self.in_frame(frame, |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
@@ -43,11 +50,7 @@ impl Lowering<'_> {
     fn before_targets(&mut self, query: &Query) -> Result<Rows> {
         let terms: Vec<_> = query.condition.iter().flat_map(tree::Expr::terms).collect();
         let mut plan = query.from.as_ref().map_or_else(|| Ok(one_row()), |from| self.from(query, from, &terms))?;
-        let terms =
-            after_from(query, terms).into_iter().map(|term| self.ordered_value(term)).collect::<Result<Vec<_>>>()?;
-        if !terms.is_empty() {
-            plan = filtered(plan, joined(terms.into_iter().map(|term| term.expr).collect(), Operator::And))?;
-        }
+        plan = self.apply_where(plan, query, after_from(query, terms))?;
         let mut keys = Vec::new();
         if let Some(groups) = &query.groups {
             Rows { plan, columns: keys } = self.group(plan, query, groups)?;
@@ -57,6 +60,26 @@ impl Lowering<'_> {
             plan = filtered(plan, self.value(qualify)?.expr)?;
         }
         Ok(Rows { plan, columns: keys })
+    }
+
+    fn apply_where(&mut self, mut plan: LogicalPlan, query: &Query, written: Vec<&tree::Expr>) -> Result<LogicalPlan> {
+        let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
+        for term in written {
+            let expr = self.ordered_value(term)?.expr;
+            has_gate |= has_subquery(&expr) && !term.reads_level(0);
+            terms.push(expr);
+        }
+        if terms.iter().any(is_partial) {
+            // The optimizer computes a repeated part of the first term in advance, for all rows.
+            terms.sort_by_cached_key(|term| may_fail(term, plan.schema()));
+            // PostgreSQL checks a term without columns before it reads a row. Here its subquery becomes a join.
+            if has_gate && self.frames.len() == 1 && query.relations.len() == 1 {
+                let late: Vec<Expr> = terms.extract_if(.., |term| !has_subquery(term) && is_partial(term)).collect();
+                plan = SecurityBarrier::above(filtered(plan, joined(terms, Operator::And))?);
+                terms = late;
+            }
+        }
+        if terms.is_empty() { Ok(plan) } else { filtered(plan, joined(terms, Operator::And)) }
     }
 
     fn targets(

@@ -62,7 +62,7 @@ impl Lowering<'_> {
     /// For each row of `input`, the rows of the calls side by side. Returns one value for each call, then their number.
     pub(super) fn side_by_side(
         &mut self,
-        input: LogicalPlan,
+        mut input: LogicalPlan,
         calls: &[&tree::Expr],
         is_numbered: bool,
     ) -> Result<Rows> {
@@ -74,7 +74,14 @@ impl Lowering<'_> {
         let (mut arrays, mut widths) = (Vec::new(), Vec::new());
         for expr in calls {
             let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
-            let values = self.values(&call.arguments)?;
+            let mut values = self.values(&call.arguments)?;
+            // Each column of a set of records may read the arguments.
+            for value in
+                values.iter_mut().filter(|value| matches!(expr.of, Type::Record(_)) && value.expr.is_volatile())
+            {
+                let mut rows = self.extend(input, "argument", vec![value.clone()])?;
+                (input, *value) = (rows.plan, rows.columns.remove(0));
+            }
             let columns = self.apply(call, values, &expr.of)?;
             widths.push(columns.len());
             arrays.extend(columns);

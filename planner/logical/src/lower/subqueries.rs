@@ -6,14 +6,14 @@ use arrow::datatypes::DataType;
 use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Operator, Subquery, binary_expr, lit};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Subquery, lit};
 use meridian_planner_binder::registry::{Comparison, Implementation};
-use meridian_planner_binder::tree::{self, Call, Query, Sublink};
+use meridian_planner_binder::tree::{self, Call, Node, Query, Sublink};
 use meridian_planner_binder::types::Type;
 
 use super::aggregates::{Clauses, Sink};
 use super::calls::pair;
-use super::keys::{Use, operator_of};
+use super::keys::{Use, compare_fields, operator_of};
 use super::value::Typed;
 use super::{Lowering, Result, Rows, Value};
 use crate::functions::or_empty::or_empty;
@@ -26,7 +26,8 @@ impl Lowering<'_> {
         match sublink {
             Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
             Sublink::Exists => {
-                let mut rows = self.apart(|lowering| lowering.query(query))?;
+                let mut rows =
+                    self.apart(|lowering| lowering.query(without_targets(query).as_ref().unwrap_or(query)))?;
                 if rows.columns.is_empty() {
                     // DataFusion cannot join a subquery without columns.
                     rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
@@ -69,7 +70,8 @@ impl Lowering<'_> {
             inner.push(("key", right));
         }
         if by_fields {
-            let holds = compare_fields(outer, inner.into_iter().map(|(_, key)| key.expr).collect(), comparison);
+            let holds =
+                compare_fields(outer.into_iter().zip(inner.into_iter().map(|(_, key)| key.expr)).collect(), comparison);
             let answers = subquery(self.project(plan, vec![("holds", Value::flag(holds))])?.plan);
             return Ok(Value::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
         }
@@ -120,19 +122,16 @@ impl Lowering<'_> {
     }
 }
 
-/// Compares two rows. In an order, the first pair of fields that is unequal or has a NULL decides.
-fn compare_fields(left: Vec<Expr>, right: Vec<Expr>, comparison: Comparison) -> Expr {
-    let mut pairs = left.into_iter().zip(right).rev();
-    let last =
-        pairs.next().map_or_else(|| lit(true), |(left, right)| binary_expr(left, operator_of(comparison), right));
-    pairs.fold(last, |rest, (left, right)| {
-        let strictly = match comparison {
-            Comparison::Eq => return left.eq(right).and(rest),
-            Comparison::NotEq => return left.not_eq(right).or(rest),
-            Comparison::Lt | Comparison::LtEq => Operator::Lt,
-            Comparison::Gt | Comparison::GtEq => Operator::Gt,
-        };
-        binary_expr(left.clone(), strictly, right.clone()).or(left.eq(right).and(rest))
+/// The query of EXISTS without its computed columns; `None` if it has none, or they may change its number of rows.
+fn without_targets(query: &Query) -> Option<Query> {
+    let is_simple = query.groups.is_none() && query.sets.is_empty() && query.offset.is_none() && !query.with_ties;
+    let computes = query.targets.iter().any(|target| !matches!(target.node, Node::Column(_) | Node::Constant(_)));
+    (is_simple && computes).then(|| Query {
+        targets: Vec::new(),
+        names: Vec::new(),
+        order: Vec::new(),
+        distinct: None,
+        ..query.clone()
     })
 }
 

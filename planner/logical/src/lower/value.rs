@@ -11,6 +11,7 @@ use meridian_planner_binder::types::{self, Type, Typmod};
 use meridian_proto::SqlType;
 
 use super::Result;
+pub(super) use crate::rules::long_chains::joined;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Value {
@@ -137,6 +138,9 @@ pub(super) fn flat_case(
     mut branches: Vec<(Box<Expr>, Box<Expr>)>,
     otherwise: Option<Expr>,
 ) -> Expr {
+    // DataFusion turns a searched CASE of booleans into AND and OR, which repeat its conditions.
+    let is_volatile = || branches.iter().any(|(when, _)| when.is_volatile());
+    let operand = operand.or_else(|| is_volatile().then(|| Box::new(Value::constant(true).expr)));
     let otherwise = match otherwise {
         Some(Expr::Case(Case { expr: None, when_then_expr, else_expr })) if operand.is_none() => {
             branches.extend(when_then_expr);
@@ -145,15 +149,4 @@ pub(super) fn flat_case(
         other => other.map(Box::new),
     };
     Expr::Case(Case::new(operand, branches, otherwise))
-}
-
-/// Joins conditions in their order. A long list becomes a balanced tree, since DataFusion recurses over it.
-pub(super) fn joined(mut terms: Vec<Expr>, op: Operator) -> Expr {
-    const CHAIN_MAX: usize = 32;
-    if terms.len() > CHAIN_MAX {
-        let second = terms.split_off(terms.len() / 2);
-        return binary_expr(joined(terms, op), op, joined(second, op));
-    }
-    let whole = terms.into_iter().reduce(|left, right| binary_expr(left, op, right));
-    whole.unwrap_or_else(|| Expr::Literal((op == Operator::And).into(), None))
 }

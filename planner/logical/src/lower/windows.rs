@@ -43,7 +43,7 @@ impl Lowering<'_> {
             let value = self.aggregate(&mut sink, &window.function, Some(over))?;
             self.frame().windows.push(value);
         }
-        windowed(plan, sink)
+        windowed(sink.complete(plan)?, sink)
     }
 
     fn over(&mut self, window: &tree::Window) -> Result<Over> {

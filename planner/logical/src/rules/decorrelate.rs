@@ -11,6 +11,7 @@ mod early_filters;
 mod outer_rows;
 mod as_of;
 mod nearest;
+mod early_limits;
 mod plain;
 mod push;
 mod results;
@@ -30,7 +31,8 @@ use meridian_fragment::{PlanWalk, TreeWalk};
 
 pub(crate) use self::as_of::{AsOfJoin, filter_outer_rows};
 use self::branches::{BranchPlanner, has_conditional_subquery};
-use self::early_filters::{filter_early, has_partial_subquery};
+use self::early_filters::{filter_early, has_partial_subquery, has_volatile_subquery};
+use self::early_limits::limit_early;
 use self::nearest::{as_columns, beside_columns, join_nearest};
 use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
@@ -38,6 +40,7 @@ use self::push::{Domain, named};
 use self::results::Results;
 pub(crate) use self::scope::has_subquery;
 use self::scope::{OuterColumn, as_outer, outer_columns, subquery_of};
+use super::effects::is_volatile;
 use super::partial_functions::{has_partial, is_partial};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
@@ -55,7 +58,8 @@ impl AnalyzerRule for Decorrelate {
         if !may_change(&plan)? {
             return Ok(plan);
         }
-        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }.plan(filter_early(plan)?)?;
+        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }
+            .plan(limit_early(filter_early(plan)?)?)?;
         plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
     }
 }
@@ -133,7 +137,10 @@ impl Walk {
                     split_conjunction_owned(filter.predicate).into_iter().partition(has_conditional_subquery);
                 self.branches(filtered(filtered(Arc::unwrap_or_clone(filter.input), early)?, late)?)
             }
-            LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)
+            LogicalPlan::Projection(_)
+            | LogicalPlan::Aggregate(_)
+            | LogicalPlan::Window(_)
+            | LogicalPlan::Distinct(_)
                 if plan.expressions().iter().any(has_conditional_subquery) =>
             {
                 self.branches(plan)
@@ -187,9 +194,11 @@ impl Walk {
     fn filter(&self, filter: Filter) -> Result<LogicalPlan> {
         let schema = Arc::clone(filter.input.schema());
         let (mut ours, mut others, mut simple) = (Vec::new(), Vec::new(), Vec::new());
+        let may_fail = has_partial_subquery(&filter.predicate);
         for term in split_conjunction_owned(filter.predicate.clone()) {
             let terms = match (has_subquery(&term), is_ours(&term)?) {
                 (_, true) => &mut ours,
+                (true, false) if may_fail && ours.is_empty() => &mut simple,
                 (true, false) => &mut others,
                 (false, false) => &mut simple,
             };
@@ -200,7 +209,7 @@ impl Walk {
         }
         // Simple conditions come first, so that subqueries are not evaluated for rows that those drop.
         let input = filtered(Arc::unwrap_or_clone(filter.input), simple)?;
-        let rows = OuterRows::new(input, &columns_of_all(&ours, &schema)?, &self.names)?;
+        let rows = outer_rows_of(input, &ours, &self.names)?;
         let rows = rows.copied_if(ours.iter().any(has_partial_subquery))?;
         let mut results = Results::new(&rows, self.has_as_of_joins);
         for term in ours {
@@ -218,8 +227,7 @@ impl Walk {
         if !ours {
             return Ok(LogicalPlan::Projection(projection));
         }
-        let columns = columns_of_all(&projection.expr, projection.input.schema())?;
-        let rows = OuterRows::new(Arc::unwrap_or_clone(projection.input), &columns, &self.names)?;
+        let rows = outer_rows_of(Arc::unwrap_or_clone(projection.input), &projection.expr, &self.names)?;
         let rows = rows.copied_if(projection.expr.iter().any(has_partial_subquery))?;
         let mut results = Results::new(&rows, self.has_as_of_joins);
         let exprs = projection.expr.into_iter().map(|expr| results.value(expr)).collect::<Result<Vec<_>>>()?;
@@ -236,7 +244,8 @@ impl Walk {
         if columns.is_empty() {
             return Ok(LogicalPlan::Join(join));
         }
-        if is_plain(&join.right, Conditions::Any)? {
+        let is_volatile = is_volatile(&join.right);
+        if !is_volatile && is_plain(&join.right, Conditions::Any)? {
             return Ok(self.select_after_join(&join)?.unwrap_or(LogicalPlan::Join(join)));
         }
         if let Some(plan) = self.as_of_join(&join)? {
@@ -244,7 +253,7 @@ impl Walk {
         }
         // LATERAL: the right side is a subquery that returns rows.
         let schema = Arc::clone(&join.schema);
-        let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, &self.names)?;
+        let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, is_volatile, &self.names)?;
         let rows = rows.copied_if(has_partial(&join.right))?;
         let domain = Domain::new(&rows, &join.right)?;
         let pushed = domain.push(&join.right)?;
@@ -333,7 +342,7 @@ impl Walk {
             side.push(expr.alias(&name));
             Ok(Transformed::new(Expr::Column(Column::new_unqualified(name)), true, TreeNodeRecursion::Jump))
         })?;
-        if names_both {
+        if names_both || split_conjunction(&condition).into_iter().any(has_conditional_subquery) {
             return self.join_by_partners(left, right, join.on, condition, join.join_type, &schema);
         }
         let (left, right) = (beside_columns(left, of_left)?, beside_columns(right, of_right)?);
@@ -415,6 +424,11 @@ fn operand_of(expr: &Expr) -> Option<&Expr> {
 
 fn is_ours(expr: &Expr) -> Result<bool> {
     expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))
+}
+
+fn outer_rows_of<'n>(input: LogicalPlan, exprs: &[Expr], names: &'n Names) -> Result<OuterRows<'n>> {
+    let columns = columns_of_all(exprs, input.schema())?;
+    OuterRows::new(input, &columns, !columns.is_empty() && exprs.iter().any(has_volatile_subquery), names)
 }
 
 /// The columns that the subqueries of these expressions need: columns that they name, and columns that their rows are

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     TypeSignature, Volatility,
 };
-use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_fragment::{PlanWalk, TreeWalk, is_known_scalar};
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::block_on;
 
@@ -35,6 +35,23 @@ pub(crate) fn blocking(expr: Expr) -> Result<Expr> {
 pub(crate) fn is_awaited(expr: &Expr) -> bool {
     // The closure never fails.
     expr.exists(|part| Ok(is_asynchronous(part))).unwrap_or(true)
+}
+
+/// Whether a plan or a subquery of it has a volatile call.
+pub(crate) fn is_volatile(plan: &LogicalPlan) -> bool {
+    has_part(plan, Expr::is_volatile_node)
+}
+
+/// Whether a plan has a volatile call that needs its session.
+pub(super) fn has_effects(plan: &LogicalPlan) -> bool {
+    has_part(plan, |part| {
+        part.is_volatile_node() && !matches!(part, Expr::ScalarFunction(call) if is_known_scalar(&call.func))
+    })
+}
+
+fn has_part(plan: &LogicalPlan, is_wanted: fn(&Expr) -> bool) -> bool {
+    let visit = |part: &Expr| Ok(if is_wanted(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
+    matches!(plan.apply_nested(|node| node.apply_exprs(|expr| expr.apply(visit))), Ok(TreeNodeRecursion::Stop))
 }
 
 fn is_asynchronous(expr: &Expr) -> bool {

@@ -38,6 +38,10 @@ impl OptimizerRule for FilterPushDown {
         if let Some(filtered) = filter_outer_rows(&plan)? {
             return Ok(filtered);
         }
+        if let Some((staying, rest)) = without_chances(&plan) {
+            let pushed = self.rewrite(rest, config)?;
+            return Ok(pushed.update_data(|plan| LogicalPlan::Filter(Filter::new(staying, Arc::new(plan)))));
+        }
         if has_volatile_key_condition(&plan) {
             return self.push_without_keys(plan, config);
         }
@@ -65,6 +69,22 @@ impl FilterPushDown {
         join_below_filters(&mut pushed.data)?.on = keys;
         Ok(pushed)
     }
+}
+
+/// The volatile conditions without columns above a join, and the plan without them. `random() < 0.1` picks among the
+/// joined rows, but DataFusion would move it into one side.
+fn without_chances(mut plan: &LogicalPlan) -> Option<(Expr, LogicalPlan)> {
+    let mut terms = Vec::new();
+    while let LogicalPlan::Filter(filter) = plan {
+        terms.splice(0..0, split_conjunction(&filter.predicate));
+        plan = &filter.input;
+    }
+    let is_chance =
+        |term: &&Expr| matches!(plan, LogicalPlan::Join(_)) && !term.any_column_refs() && term.is_volatile();
+    let (chances, others): (Vec<_>, Vec<_>) = terms.into_iter().partition(is_chance);
+    let chances = conjunction(chances.into_iter().cloned())?;
+    let filtered = |predicate| LogicalPlan::Filter(Filter::new(predicate, Arc::new(plan.clone())));
+    Some((chances, conjunction(others.into_iter().cloned()).map_or_else(|| plan.clone(), filtered)))
 }
 
 fn join_below_filters(plan: &mut LogicalPlan) -> Result<&mut Join> {

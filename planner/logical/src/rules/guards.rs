@@ -26,7 +26,9 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, Projection, lit};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
+use super::long_chains::{self, operands};
 use super::long_lists::IsListed;
+use crate::functions::closure::terms_of;
 use crate::functions::is_total;
 use crate::functions::spread::{is_spread, spread};
 
@@ -63,7 +65,8 @@ fn guard_filter(mut filter: Filter) -> Result<Filter> {
     let guarded = |conditions: Vec<Expr>| -> Result<Vec<Expr>> {
         conditions.into_iter().map(|condition| guard(condition, &schema).data()).collect()
     };
-    let safe = guarded(safe)?.into_iter().reduce(|left, right| binary(left, Operator::And, right));
+    let safe =
+        Some(guarded(safe)?).filter(|safe| !safe.is_empty()).map(|safe| long_chains::joined(safe, Operator::And));
     let risky = Some(guarded(risky)?).filter(|risky| !risky.is_empty());
     let risky = risky.map(|risky| chain(risky, Operator::And, &schema));
     filter.predicate = match (safe, risky) {
@@ -110,21 +113,14 @@ pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
     })
 }
 
-/// The operands of a chain of ANDs, or of ORs, from left to right.
-fn operands(expr: Expr, op: Operator) -> Vec<Expr> {
-    let (mut found, mut rest) = (Vec::new(), vec![expr]);
-    while let Some(expr) = rest.pop() {
-        match expr {
-            Expr::BinaryExpr(binary) if binary.op == op => rest.extend([*binary.right, *binary.left]),
-            expr => found.push(expr),
-        }
-    }
-    found
-}
-
 /// Joins operands to one condition again, beginning with the last. Each operand that may fail is guarded by those
 /// before it.
 fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
+    if operands.iter().filter(|operand| may_fail(operand, schema)).count() > NESTED_GUARDS_MAX
+        && operands.iter().all(|operand| terms_of(operand) <= SHORT_SIZE && !operand.is_volatile())
+    {
+        return flat_chain(operands, op);
+    }
     let mut guarded: Option<Expr> = None;
     let mut run: Vec<Expr> = Vec::new();
     for operand in operands.into_iter().rev() {
@@ -143,15 +139,25 @@ fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
     }
 }
 
+/// One CASE with a branch for each operand. A row that takes none has passed all operands without an error.
+fn flat_chain(operands: Vec<Expr>, op: Operator) -> Expr {
+    let closes = op == Operator::Or;
+    let test = if closes { Expr::is_true } else { Expr::is_false };
+    let decided = operands.clone().into_iter().map(|operand| (test(operand), Some(closes)));
+    let unknown = operands.into_iter().map(|operand| (operand.is_null(), None));
+    let branches =
+        decided.chain(unknown).map(|(when, then)| (Box::new(when), Box::new(lit(ScalarValue::Boolean(then)))));
+    Expr::Case(Case::new(None, branches.collect(), Some(Box::new(lit(!closes)))))
+}
+
 /// Joins operands, which are in reverse order, to one condition.
 fn joined(reversed: Vec<Expr>, op: Operator) -> Expr {
-    let joined = reversed.into_iter().rev().reduce(|left, right| binary(left, op, right));
-    joined.unwrap_or_else(|| lit(op == Operator::And))
+    long_chains::joined(reversed.into_iter().rev().collect(), op)
 }
 
 fn guarded_by(left: Expr, right: Option<Expr>, op: Operator) -> Expr {
     let Some(right) = right else { return left };
-    if left.is_volatile() || size(&left) > SHORT_SIZE.max(size(&right)) {
+    if left.is_volatile() || terms_of(&left) > SHORT_SIZE.max(terms_of(&right)) {
         once_guarded(left, right, op)
     } else {
         twice_guarded(left, right, op)
@@ -180,22 +186,15 @@ fn once_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
 /// the value of the left side less often.
 const SHORT_SIZE: usize = 64;
 
-fn size(expr: &Expr) -> usize {
-    let mut count = 0;
-    // The closure never fails.
-    let _ = expr.apply(|_| {
-        count += 1;
-        Ok(TreeNodeRecursion::Continue)
-    });
-    count
-}
+/// Most guards of one chain that nest. The cost of compiling a CASE grows with the square of its depth, or faster.
+const NESTED_GUARDS_MAX: usize = 8;
 
 fn binary(left: Expr, op: Operator, right: Expr) -> Expr {
     Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op, right: Box::new(right) })
 }
 
 /// Whether evaluating an expression may fail for some values.
-fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
+pub(crate) fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
     expr.exists(|expr| Ok(fails_itself(expr, schema))).unwrap_or(true)
 }
 
@@ -302,7 +301,12 @@ mod tests {
         }
         for expr in [left, right] {
             let guarded = guard(expr.clone(), &schema).unwrap().data;
-            assert!(size(&guarded) < size(&expr) * size(&expr), "{} from {}", size(&guarded), size(&expr));
+            assert!(
+                terms_of(&guarded) < terms_of(&expr) * terms_of(&expr),
+                "{} from {}",
+                terms_of(&guarded),
+                terms_of(&expr)
+            );
         }
     }
 

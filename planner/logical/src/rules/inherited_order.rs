@@ -4,21 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    Distinct, DistinctOn, Expr, ExprFunctionExt, FetchType, Filter, Limit, LogicalPlan, LogicalPlanBuilder,
-    MaterializedCte, MaterializedCtePlan, Projection, SkipType, Sort, SortExpr, SubqueryAlias, Union, WindowFrame, lit,
+    Distinct, DistinctOn, Expr, ExprFunctionExt, Filter, Limit, LogicalPlan, LogicalPlanBuilder, MaterializedCte,
+    MaterializedCtePlan, Projection, Sort, SortExpr, SubqueryAlias, Union, WindowFrame, lit,
 };
-use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 use meridian_planner_syntax::output_names::HIDDEN;
 
 use super::barrier::SecurityBarrier;
-
-/// Most rows of a LIMIT for which UNION ALL keeps its order. A sort with a limit cannot spill.
-const ORDERED_UNION_ROWS_MAX: usize = 10_000;
 
 /// Unsorted rows, with the columns of their order behind their own.
 pub(crate) struct KeyedRows {
@@ -30,7 +25,6 @@ pub(crate) struct KeyedRows {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BranchRows {
     None,
-    First(usize),
     All,
 }
 
@@ -47,17 +41,15 @@ impl KeyedRows {
                 return Self::of_union(union, branches).map(Some);
             }
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => cte.continuation.as_ref(),
-            // A volatile call must see the rows in their order.
+            LogicalPlan::Projection(_) | LogicalPlan::Filter(_) if branches == BranchRows::All => plan.inputs()[0],
+            // A volatile call must see the rows in their order, unless a join has lost that anyway.
             LogicalPlan::Projection(projection) if !projection.expr.iter().any(Expr::is_volatile) => &projection.input,
             LogicalPlan::Filter(filter) if !filter.predicate.is_volatile() => &filter.input,
             LogicalPlan::SubqueryAlias(_) | LogicalPlan::Limit(_) => plan.inputs()[0],
             _ if SecurityBarrier::of(plan).is_some() => plan.inputs()[0],
             _ => return Ok(None),
         };
-        let branches = match (plan, branches) {
-            (LogicalPlan::Limit(_), _) | (LogicalPlan::Filter(_), BranchRows::First(_)) => BranchRows::None,
-            _ => branches,
-        };
+        let branches = if matches!(plan, LogicalPlan::Limit(_)) { BranchRows::None } else { branches };
         deeper(|| Self::of(input, branches))?.map(|rows| rows.below(plan)).transpose()
     }
 
@@ -109,13 +101,8 @@ impl KeyedRows {
         let mut inputs = Vec::with_capacity(union.inputs.len());
         for (branch, input) in (0_u64..).zip(&union.inputs) {
             let mut plan = LogicalPlan::clone(input);
-            if let BranchRows::First(rows) = branches {
-                plan = LogicalPlanBuilder::from(plan).limit(0, Some(rows))?.build()?;
-            }
             let mut position = lit(0_u64);
-            if branches != BranchRows::First(1)
-                && let Some(rows) = Self::of(&plan, branches)?
-            {
+            if let Some(rows) = Self::of(&plan, branches)? {
                 let name = key_name();
                 let number = row_number().order_by(rows.order).window_frame(WindowFrame::new(Some(true))).build()?;
                 plan = LogicalPlanBuilder::from(rows.plan).window([number.alias(&name)])?.build()?;
@@ -132,24 +119,6 @@ impl KeyedRows {
         let items = columns.map(|(column, shown)| column.alias_qualified(shown.relation, shown.name)).collect();
         Self::projected(Arc::new(plan), items, &order)
     }
-}
-
-/// Makes a LIMIT prefer the earlier branches of a union. Runs after conditions have moved into the branches.
-pub(crate) fn order_limited_unions(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let ordered = plan.transform_up(|node| {
-        if let LogicalPlan::Limit(limit) = &node
-            && is_union(&limit.input)
-            && let SkipType::Literal(skip) = limit.get_skip_type()?
-            && let FetchType::Literal(Some(fetch)) = limit.get_fetch_type()?
-            && let count @ 1..=ORDERED_UNION_ROWS_MAX = skip.saturating_add(fetch)
-            && let Some(rows) = KeyedRows::of(&limit.input, BranchRows::First(count))?
-        {
-            let shown = Projection::try_new(columns_of(&node), Arc::new(rows.below(&node)?.plan))?;
-            return Ok(Transformed::yes(LogicalPlan::Projection(shown)));
-        }
-        Ok(Transformed::no(node))
-    });
-    ordered.data()
 }
 
 pub(super) fn is_union(mut plan: &LogicalPlan) -> bool {

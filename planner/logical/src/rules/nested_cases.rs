@@ -9,12 +9,14 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Case, Expr, ExprSchemable, LogicalPlan, ScalarUDF};
-use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_fragment::{PlanWalk, TreeWalk, is_known_scalar};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_binder::deeper;
 
 use super::effects::blocking;
+use super::partial_functions::is_partial;
 use crate::functions::closure::{Closure, ClosureInput, Over, capture_inputs, input_schema};
+use crate::functions::is_lasting;
 
 /// Most CASEs that are built for one CASE, along one path into it. Nine levels with a column each reach this number,
 /// and take about a millisecond.
@@ -70,7 +72,14 @@ pub(crate) fn compile_closure(
     let schema = DFSchema::try_from(input_schema(inputs))?;
     let body = split_cases(blocking(body)?, &schema, state)?;
     let compiled = state.create_physical_expr(body.clone(), &schema)?;
-    Ok(Closure::new(over, body, compiled, input_schema(inputs), body_type).into())
+    let is_fleeting = |part: &Expr| matches!(part, Expr::ScalarFunction(call) if !is_known_scalar(&call.func) && !is_lasting(&call.func));
+    // A plan parameter would reach the body as a column, where a kernel may need a constant.
+    let has_parameters = inputs.iter().any(|(input, _)| matches!(input, Expr::Placeholder(_)));
+    let facts =
+        (is_partial(&body), over == Over::Value && !has_parameters && !body.exists(|part| Ok(is_fleeting(part)))?);
+    let mut closure = Closure::new(over, body, compiled, input_schema(inputs), body_type);
+    (closure.is_partial, closure.is_lasting) = facts;
+    Ok(closure.into())
 }
 
 /// Whether an expression must be compiled before DataFusion's logical plan sees it.

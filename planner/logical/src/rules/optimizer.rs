@@ -28,8 +28,10 @@ use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::{computes_earlier, has_guarded_join, hides_join_order};
+use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
+use super::row_by_row::UnbufferedFilters;
 use super::twin_timestamps::UnlessTwins;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
@@ -38,7 +40,8 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 pub type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
-    let ours: [Rule; 6] = [
+    let ours: [Rule; 7] = [
+        Arc::new(SimplifyBalanced::default()),
         Arc::new(UnlessTwins(Arc::new(CommonSubexprEliminate::new()))),
         Arc::new(UnlessTwins(Arc::new(EliminateDuplicatedExpr::new()))),
         Arc::new(JoinElimination::default()),
@@ -62,6 +65,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     let selection = JoinSelection::new();
     let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
     rules[place] = joins;
+    rules.push(Arc::new(UnbufferedFilters));
     rules.push(Arc::new(ShowLists));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
 }

@@ -1,8 +1,10 @@
 //! Partial functions reject some ordinary values, as a division or a cast of a text does. Queries keep such values away
-//! with conditions, so a plan must not evaluate a partial function for rows that its query excludes. An overflow does
-//! not count: nearly all arithmetic can overflow, and would lose its fast plans.
+//! with conditions, so a plan must not evaluate a partial function for rows that its query excludes. A volatile call counts
+//! too, since it may have side effects.
 
-use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
+use arrow::datatypes::DataType;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Operator};
 use meridian_fragment::TreeWalk;
 
 use crate::functions::closure::Closure;
@@ -11,13 +13,24 @@ use crate::functions::is_total;
 
 /// Kernels that reject a zero as their second argument.
 const DIVISIONS: &str = "div float_divide float_modulo interval_divide mod numeric_divide numeric_modulo";
-/// Other kernels that are defined for only some numbers or texts.
-const PARTIAL_KERNELS: &str = "acos acosh asin atanh decode json_array_length jsonb_array_length ln log log10 make_date \
-                               make_time make_timestamp power sqrt to_date to_number to_timestamp";
+/// Kernels that fail only at the limits of floats, numerics, times or memory, which no query guards against.
+const NEARLY_TOTAL: &str = "abs array_subscript array_to_string ceil concat concat_ws date_add date_difference date_subtract floor \
+                            float_add float_multiply float_subtract interval_add interval_multiply interval_subtract \
+                            isfinite json_get json_get_text jsonb_order make_array numeric_absolute numeric_add \
+                            numeric_key numeric_keys numeric_multiply numeric_negate numeric_subtract numeric_to_double \
+                            numeric_value one_nan round struct text_concat time_add time_difference time_subtract trunc";
+/// Kernels that are nearly total for a constant unit, width or zone, which is their first argument.
+const BY_UNIT: &str = "date_bin date_part date_trunc extract time_bucket timezone";
 
 /// Whether an expression, or a subquery of it, applies a partial function to the values of rows.
 pub(crate) fn is_partial(expr: &Expr) -> bool {
-    expr.exists(|part| Ok(is_partial_itself(part))).unwrap_or(true)
+    expr.exists(|part| Ok(is_partial_itself(part, |value| value.any_column_refs() || value.contains_outer())))
+        .unwrap_or(true)
+}
+
+/// Like [`is_partial`], without the functions of outer columns alone.
+pub(crate) fn is_partial_on_own_rows(expr: &Expr) -> bool {
+    expr.exists(|part| Ok(is_partial_itself(part, Expr::any_column_refs))).unwrap_or(true)
 }
 
 /// Whether an operator of the plan has a partial function.
@@ -31,33 +44,36 @@ pub(crate) fn is_partial_node(node: &LogicalPlan) -> bool {
         LogicalPlan::Filter(filter) => is_partial(&filter.predicate),
         LogicalPlan::Aggregate(aggregate) => aggregate.group_expr.iter().chain(&aggregate.aggr_expr).any(is_partial),
         LogicalPlan::Window(window) => window.window_expr.iter().any(is_partial),
+        LogicalPlan::Distinct(Distinct::On(distinct)) => distinct.select_expr.iter().any(is_partial),
         _ => false,
     }
 }
 
-fn is_partial_itself(expr: &Expr) -> bool {
-    let varies = |expr: &Expr| expr.any_column_refs() || expr.contains_outer();
+fn is_partial_itself(expr: &Expr, varies: fn(&Expr) -> bool) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => matches!(binary.op, Operator::Divide | Operator::Modulo) && varies(&binary.right),
-        Expr::ScalarFunction(call) => {
-            if let Some(closure) = call.func.inner().downcast_ref::<Closure>() {
-                return is_partial(closure.body()) && varies(expr);
-            }
-            let is_among = |kernels: &str| kernels.split(' ').any(|kernel| kernel == call.name());
-            if is_among(DIVISIONS) {
-                return call.args.get(1).is_some_and(varies);
-            }
-            // Only the kernel of a routine has a schema.
-            let is_routine = call.name().contains('.');
-            // A cast between numbers by way of their digits can only overflow.
-            let reads_text = is_conversion(expr) && !is_total(&call.func) && !call.args.iter().any(is_conversion);
-            (is_routine || reads_text || is_among(PARTIAL_KERNELS)) && varies(expr)
-        }
+        Expr::Cast(cast) => matches!(cast.field.data_type(), DataType::Int16 | DataType::Int32) && varies(expr),
+        Expr::ScalarFunction(call) => expr.is_volatile_node() || checked_arguments(call).iter().any(varies),
         Expr::ScalarSubquery(scalar) => has_partial(&scalar.subquery),
         Expr::Exists(exists) => has_partial(&exists.subquery.subquery),
         Expr::InSubquery(membership) => has_partial(&membership.subquery.subquery),
         Expr::SetComparison(comparison) => has_partial(&comparison.subquery.subquery),
         _ => false,
+    }
+}
+
+/// The arguments for whose values a call may fail. Those are all of them, unless more is known of the kernel.
+fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
+    let is_among = |kernels: &str| kernels.split(' ').any(|kernel| kernel == call.name());
+    let kernel = call.func.inner();
+    // A cast between numbers by way of their digits reads no user's text.
+    let is_renumbering = kernel.is::<Convert>() && call.args.iter().any(is_conversion);
+    match call.args.as_slice() {
+        _ if kernel.downcast_ref::<Closure>().is_some_and(|closure| !closure.is_partial) => &[],
+        _ if is_renumbering || is_total(&call.func) || is_among(NEARLY_TOTAL) => &[],
+        [_, divisor @ ..] if is_among(DIVISIONS) => divisor,
+        [unit, ..] if is_among(BY_UNIT) => std::slice::from_ref(unit),
+        all => all,
     }
 }
 

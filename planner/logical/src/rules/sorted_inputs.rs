@@ -38,13 +38,16 @@ pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
     explicit.map_or_else(|| plan.map_children(limit_sort).data(), Ok)
 }
 
-/// The aggregate with the order of its input as the ORDER BY of its calls. DataFusion sorts for only one order.
+/// The aggregate with the order of its input as the ORDER BY of its calls.
 fn ordered_aggregate(aggregate: &Aggregate) -> Result<Option<LogicalPlan>> {
     let Some(rows) = KeyedRows::of(&aggregate.input, BranchRows::All)? else { return Ok(None) };
     let mut calls = aggregate.aggr_expr.clone();
+    // DataFusion sorts the input for one order, and `string_agg` cannot sort by itself.
+    let is_text = |item: &Expr| matches!(item.clone().unalias(), Expr::AggregateFunction(call) if call.func.name() == "string_agg");
+    let has_one_order = calls.iter().any(is_text);
     for item in &mut calls {
         let Expr::AggregateFunction(mut call) = item.clone().unalias() else { continue };
-        if !call.params.order_by.is_empty() {
+        if has_one_order && !call.params.order_by.is_empty() {
             return Ok(None);
         }
         if shows_order(item) && !call.params.distinct {

@@ -99,6 +99,7 @@ impl Caller {
 impl Call {
     fn open(door: &Arc<Door>, permit: Permit, cancel: CancellationToken) -> Result<Self, SqlError> {
         let session = permit.open(&door.context, Vec::new())?;
+        session.keep_decimals();
         let recorder = recording::recorder(&door.context, &session);
         Ok(Self { door: Arc::clone(door), permit, session, recorder, copy: String::new(), cancel })
     }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
-use datafusion::logical_expr::{BinaryExpr, Case, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit};
+use datafusion::logical_expr::{BinaryExpr, Case, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit, when};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 
-use super::early_filters::has_partial_subquery;
+use super::early_filters::{has_partial_subquery, has_volatile_subquery};
 use super::nearest::beside_columns;
 use super::outer_rows::{Names, OuterRows};
 use super::results::Results;
 use super::scope::{has_subquery, outer_columns, subquery_of};
-use super::{columns_of_all, select};
+use super::{operand_of, outer_rows_of, select};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::partial_functions::is_partial_node;
 
@@ -25,11 +25,12 @@ pub(super) fn has_conditional_subquery(expr: &Expr) -> bool {
             let parts = case.when_then_expr.iter().flat_map(|(when, then)| [when, then]).chain(&case.else_expr);
             // COALESCE repeats its first argument, which every row needs.
             let is_repeated = |part: &Expr| matches!(case.when_then_expr[0].0.as_ref(), Expr::IsNotNull(tested) if tested.as_ref() == part);
-            parts.skip(1).any(|part| has_partial_subquery(part) && !is_repeated(part))
+            parts.skip(1).any(|part| has_partial_subquery(part) && (!is_repeated(part) || has_volatile_subquery(part)))
         }
         _ => false,
     };
     has_partial_subquery(expr) && expr.exists(|part| Ok(has_branch(part))).unwrap_or(false)
+        || expr.exists(|part| Ok(operand_of(part).is_some_and(Expr::is_volatile))).unwrap_or(false)
 }
 
 pub(super) struct BranchPlanner<'a> {
@@ -57,25 +58,44 @@ impl<'a> BranchPlanner<'a> {
         let replaced = deeper(|| match expr {
             Expr::Case(case) => self.case(case),
             Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
-                let left = self.replace(*left)?;
+                let left = self.repeatable(*left)?;
                 let is_open = if op == Operator::And { Expr::is_not_false } else { Expr::is_not_true };
                 self.path.push(is_open(left.clone()));
                 Ok(Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(self.replace(*right)?))))
             }
-            expr => {
-                let expr = expr.map_children(|operand| self.replace(operand).map(Transformed::yes))?.data;
-                if subquery_of(&expr).is_some() { self.column_for(expr) } else { Ok(expr) }
+            expr if subquery_of(&expr).is_some() => {
+                let expr = expr.map_children(|operand| self.repeatable(operand).map(Transformed::yes))?.data;
+                self.column_for(expr)
             }
+            expr => expr.map_children(|operand| self.replace(operand).map(Transformed::yes)).data(),
         });
         self.path.truncate(depth);
         replaced
     }
 
+    /// Like [`Self::replace`], for a value that the plan reads several times. A volatile one becomes a column.
+    fn repeatable(&mut self, expr: Expr) -> Result<Expr> {
+        let mut expr = self.replace(expr)?;
+        if !expr.is_volatile() {
+            return Ok(expr);
+        }
+        if let Some(guard) = self.guard() {
+            expr = when(guard, expr).end()?;
+        }
+        let name = self.names.next("value");
+        self.input = beside_columns(std::mem::take(&mut self.input), vec![expr.alias(&name)])?;
+        Ok(Expr::Column(Column::new_unqualified(name)))
+    }
+
+    fn guard(&self) -> Option<Expr> {
+        self.path.iter().cloned().reduce(Expr::and)
+    }
+
     fn case(&mut self, case: Case) -> Result<Expr> {
-        let operand = case.expr.map(|operand| self.replace(*operand)).transpose()?;
+        let operand = case.expr.map(|operand| self.repeatable(*operand)).transpose()?;
         let mut branches = Vec::with_capacity(case.when_then_expr.len());
         for (when, then) in case.when_then_expr {
-            let when = self.replace(*when)?;
+            let when = self.repeatable(*when)?;
             let is_taken = operand.iter().cloned().fold(when.clone(), Expr::eq);
             self.path.push(is_taken.clone());
             branches.push((Box::new(when), Box::new(self.replace(*then)?)));
@@ -94,10 +114,8 @@ impl<'a> BranchPlanner<'a> {
         let name = self.names.next("value");
         let column = Expr::Column(Column::new_unqualified(&name));
         self.known.push((subquery.clone(), self.path.clone(), column.clone()));
-        // A volatile condition cannot be asked twice.
-        let guard = self.path.iter().take_while(|condition| !condition.is_volatile()).cloned().reduce(Expr::and);
         let input = std::mem::take(&mut self.input);
-        self.input = match guard.filter(|_| has_partial_subquery(&subquery)) {
+        self.input = match self.guard().filter(|_| has_partial_subquery(&subquery)) {
             Some(guard) => self.guarded(input, subquery, guard, name)?,
             None => beside_columns(input, vec![subquery.alias(name)])?,
         };
@@ -106,8 +124,7 @@ impl<'a> BranchPlanner<'a> {
 
     fn guarded(&self, input: LogicalPlan, mut expr: Expr, guard: Expr, name: String) -> Result<LogicalPlan> {
         let mut items: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
-        let columns = columns_of_all(std::slice::from_ref(&expr), input.schema())?;
-        let rows = OuterRows::new(input, &columns, self.names)?.copied_if(true)?.with_guard(guard);
+        let rows = outer_rows_of(input, std::slice::from_ref(&expr), self.names)?.copied_if(true)?.with_guard(guard);
         let mut results = Results::new(&rows, self.has_as_of_joins);
         let subquery = match &mut expr {
             Expr::ScalarSubquery(scalar) => Some(&mut scalar.subquery),

@@ -10,7 +10,8 @@ use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_binder::deeper;
 
-use super::scope::{has_subquery, subquery_of};
+use super::scope::{has_subquery, outer_columns, subquery_of};
+use crate::rules::effects::is_volatile;
 use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
 
 pub(super) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -22,7 +23,10 @@ pub(super) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
         let mut input = LogicalPlan::clone(&filter.input);
         let mut staying = Vec::new();
         for term in split_conjunction(&filter.predicate) {
-            let may_move = !has_subquery(term) && !term.is_volatile() && !is_partial(term);
+            // A term that may fail must not overtake its guards.
+            let may_move = !term.is_volatile()
+                && !has_partial_subquery(term)
+                && (!is_partial(term) || staying.is_empty() && matches!(input, LogicalPlan::Join(_)));
             if !may_move || !sink(term, &mut input)? {
                 staying.push(term.clone());
             }
@@ -65,6 +69,19 @@ pub(super) fn has_partial_subquery(expr: &Expr) -> bool {
     expr.exists(|part| Ok(subquery_of(part).is_some_and(|query| has_partial(&query.subquery)))).unwrap_or(false)
 }
 
+pub(super) fn has_volatile_subquery(expr: &Expr) -> bool {
+    expr.exists(|part| Ok(subquery_of(part).is_some_and(|query| is_volatile(&query.subquery)))).unwrap_or(false)
+}
+
+/// Whether a plan has all columns that a term and its subqueries read.
+fn has_operands(plan: &LogicalPlan, term: &Expr) -> Result<bool> {
+    let is_missing = |part: &Expr| match subquery_of(part) {
+        Some(query) => Ok(outer_columns(&query.subquery)?.iter().any(|(column, _)| !plan.schema().has_column(column))),
+        None => Ok(part.try_as_col().is_some_and(|column| !plan.schema().has_column(column))),
+    };
+    Ok(!term.exists(is_missing)?)
+}
+
 fn is_lateral(side: &LogicalPlan) -> Result<bool> {
     side.exists(|node| Ok(matches!(node, LogicalPlan::Subquery(_))))
 }
@@ -73,6 +90,12 @@ fn is_lateral(side: &LogicalPlan) -> Result<bool> {
 fn step_down<'p>(term: &Expr, plan: &'p mut LogicalPlan) -> Result<Option<(Expr, &'p mut Arc<LogicalPlan>)>> {
     let schema = Arc::clone(plan.schema());
     let (sources, input): (Vec<Expr>, _) = match plan {
+        // The outer columns of a subquery are not renamed.
+        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) if has_subquery(term) => return Ok(None),
+        LogicalPlan::Unnest(unnest) if !has_subquery(term) => {
+            let reads_element = term.column_refs().iter().any(|column| unnest.exec_columns.contains(column));
+            return Ok((!reads_element).then_some((term.clone(), &mut unnest.input)));
+        }
         LogicalPlan::Projection(projection) if !projection.expr.iter().any(Expr::is_volatile) => {
             (projection.expr.iter().cloned().map(Expr::unalias).collect(), &mut projection.input)
         }
@@ -84,11 +107,11 @@ fn step_down<'p>(term: &Expr, plan: &'p mut LogicalPlan) -> Result<Option<(Expr,
         }
         LogicalPlan::Sort(sort) if sort.fetch.is_none() => return Ok(Some((term.clone(), &mut sort.input))),
         LogicalPlan::Join(join) if matches!(join.join_type, JoinType::Inner | JoinType::Left) => {
-            let reads = |side: &LogicalPlan| term.column_refs().iter().all(|column| side.schema().has_column(column));
-            if reads(&join.left) {
+            if has_operands(&join.left, term)? {
                 return Ok(Some((term.clone(), &mut join.left)));
             }
-            let fits = join.join_type == JoinType::Inner && reads(&join.right) && !is_lateral(&join.right)?;
+            let fits =
+                join.join_type == JoinType::Inner && has_operands(&join.right, term)? && !is_lateral(&join.right)?;
             return Ok(fits.then_some((term.clone(), &mut join.right)));
         }
         _ => return Ok(None),

@@ -46,9 +46,9 @@ pub(super) struct OuterRows<'a> {
 const NAME: &str = "outer rows";
 
 impl<'a> OuterRows<'a> {
-    /// `columns` are all outer columns that the subqueries name.
-    pub(super) fn new(body: LogicalPlan, columns: &[OuterColumn], names: &'a Names) -> Result<Self> {
-        if !columns.iter().all(|(_, field)| is_told_apart(SqlType::of_field(field), field.data_type())) {
+    /// `columns` are all outer columns that the subqueries name. A volatile subquery runs again for equal values.
+    pub(super) fn new(body: LogicalPlan, columns: &[OuterColumn], is_volatile: bool, names: &'a Names) -> Result<Self> {
+        if is_volatile || !columns.iter().all(|(_, field)| is_told_apart(SqlType::of_field(field), field.data_type())) {
             return Ok(Self::numbered(body, names)?.0);
         }
         Ok(Self {

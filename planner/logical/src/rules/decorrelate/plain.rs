@@ -4,11 +4,12 @@
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
+use datafusion::logical_expr::{BinaryExpr, Expr, Filter, LogicalPlan, Operator, Projection};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::scope::{has_subquery, outer_columns, subquery_of};
-use crate::rules::partial_functions::{is_partial, is_partial_node};
+use crate::rules::effects::is_volatile;
+use crate::rules::partial_functions::{is_partial_node, is_partial_on_own_rows};
 
 /// Whether an expression's own subquery can be left to DataFusion. True for expressions without a subquery.
 pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
@@ -21,6 +22,7 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
         return Ok(!matches!(expr, Expr::InSubquery(found) if has_constant(&found.expr)));
     }
     match expr {
+        _ if is_volatile(&subquery.subquery) => Ok(false),
         // PostgreSQL also makes a join of EXISTS, and checks its conditions for all rows.
         Expr::ScalarSubquery(_) | Expr::InSubquery(_) if needs_outer_keys(&subquery.subquery)? => Ok(false),
         Expr::ScalarSubquery(_) => is_plain_aggregate(&subquery.subquery),
@@ -32,18 +34,24 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
 /// Whether a subquery has a partial function that must see only the rows that outer rows ask for.
 pub(super) fn needs_outer_keys(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| match node {
-        LogicalPlan::Filter(filter) => Ok(!split_partial(&filter.predicate).0.is_empty()),
+        LogicalPlan::Filter(filter) => Ok(!split_partial(filter).0.is_empty()),
         _ => Ok(is_partial_node(node) && !outer_columns(node)?.is_empty()),
     })
 }
 
-/// The partial terms of a condition that wait for its equations with outer columns, and the other terms.
-pub(super) fn split_partial(condition: &Expr) -> (Vec<&Expr>, Vec<&Expr>) {
-    let is_key =
-        |term: &Expr| matches!(term, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. })) && term.contains_outer();
-    let terms = split_conjunction(condition);
-    let has_key = terms.iter().copied().any(is_key);
-    terms.into_iter().partition(|term| has_key && !is_key(term) && is_partial(term))
+/// The partial terms of a filter that wait for its comparisons with outer columns, and the other terms.
+pub(super) fn split_partial(filter: &Filter) -> (Vec<&Expr>, Vec<&Expr>) {
+    let is_over_join = matches!(*filter.input, LogicalPlan::Join(_));
+    let may_be_key = |term: &Expr| match term {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+            term.contains_outer() || is_over_join && left.any_column_refs() && right.any_column_refs()
+        }
+        _ => false,
+    };
+    let waits = |term: &Expr| !may_be_key(term) && is_partial_on_own_rows(term);
+    let terms = split_conjunction(&filter.predicate);
+    let is_correlated = terms.iter().any(|term| term.contains_outer() && !waits(term));
+    terms.into_iter().partition(|term| is_correlated && waits(term))
 }
 
 /// Whether a plan has, or may get from a subquery of ours, an aggregate beside one without GROUP BY. DataFusion makes

@@ -226,10 +226,8 @@ impl<'a> Domain<'a> {
     }
 
     fn filter(&self, filter: &Filter) -> Result<Pushed> {
-        let (late, early) = split_partial(&filter.predicate);
-        // A term over a join may be the key of that join.
-        if !matches!(*filter.input, LogicalPlan::Join(_))
-            && let Some(late) = conjunction(late.into_iter().cloned())
+        let (late, early) = split_partial(filter);
+        if let Some(late) = conjunction(late.into_iter().cloned())
             && let Some(early) = conjunction(early.into_iter().cloned())
         {
             let Pushed { plan, keys } = self.requested(self.filter(&Filter::new(early, Arc::clone(&filter.input)))?)?;
@@ -240,7 +238,11 @@ impl<'a> Domain<'a> {
             self.has_inner_keys.set(true);
             return Ok(pushed);
         }
-        let Pushed { plan: input, keys } = self.push(&filter.input)?;
+        let Pushed { plan: input, keys } = if self.names_outer(&filter.input)? {
+            self.push_for(&filter.input, [&filter.predicate])?
+        } else {
+            self.beside(&filter.input)?
+        };
         let predicate = self.resolved(&filter.predicate, &keys, filter.input.schema())?;
         Ok(Pushed { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys })
     }
@@ -266,6 +268,10 @@ impl<'a> Domain<'a> {
             columns.push(inner.alias(&key.name));
             filled.push(Expr::Column(key.clone()).is_not_null());
         }
+        // Such a term would see the keys of all inner rows in place of the outer values.
+        if terms.iter().any(|term| term.contains_outer() && is_partial(term)) {
+            return Ok(None);
+        }
         let rest = terms.into_iter().map(|term| self.resolved(term, &keys, schema)).collect::<Result<Vec<_>>>()?;
         let input = LogicalPlanBuilder::from(Arc::clone(&filter.input)).project(columns)?.build()?;
         let Some(predicate) = conjunction(filled.into_iter().chain(rest)) else { return Ok(None) };
@@ -274,7 +280,7 @@ impl<'a> Domain<'a> {
 
     fn distinct_on(&self, distinct: &DistinctOn) -> Result<Pushed> {
         let schema = distinct.input.schema();
-        let Pushed { plan: input, keys } = self.push(&distinct.input)?;
+        let Pushed { plan: input, keys } = self.push_for(&distinct.input, &distinct.select_expr)?;
         let on = self.all_resolved(&distinct.on_expr, &keys, schema)?;
         let selected = self.all_resolved(&distinct.select_expr, &keys, schema)?;
         let selected = named(selected, &distinct.schema).chain(key_columns(&keys)).collect();

@@ -1,0 +1,125 @@
+//! PostgreSQL merges a simple view or subquery into the query that reads it. A column such as `value::int` is thus
+//! computed where it is used: after joins, and only in the branches that read it. Partial functions follow that rule.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use datafusion::common::Column;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::logical_expr::{Expr, LogicalPlan, SubqueryAlias};
+use meridian_fragment::TreeWalk;
+use meridian_planner_binder::deeper;
+use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Source};
+
+use super::{Lowering, Result, Rows, Value};
+use crate::functions::closure::terms_of;
+use crate::rules::decorrelate::has_subquery;
+use crate::rules::partial_functions::is_partial;
+
+/// Most terms of a column that is copied to each use. Nested subqueries would otherwise multiply it.
+const PULLED_TERMS_MAX: usize = 32;
+
+impl Lowering<'_> {
+    /// Names the rows of a query's relation. The returned values are expressions over the plan's columns.
+    pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &Query, index: usize) -> Result<Rows> {
+        let relation = &query.relations[index];
+        let pulled = pulled_columns(&plan, query, index);
+        let list = match plan {
+            LogicalPlan::Projection(list) if !pulled.is_empty() => list,
+            plan => return self.with_alias(plan, &relation.alias),
+        };
+        let mut operands: Vec<&Column> = pulled.iter().flat_map(|at| list.expr[*at].column_refs()).collect();
+        operands.sort();
+        operands.dedup();
+        // The optimizer drops the columns that nobody reads any more.
+        let added = operands.iter().map(|column| (column.name.as_str(), Expr::Column((*column).clone())));
+        let mut items = list.expr.clone();
+        for (label, expr) in added.chain([("row", Value::constant(true).expr)]) {
+            items.push(self.named(label, Value::new(expr, DataType::Null)).0);
+        }
+        let plan = super::projected(LogicalPlan::clone(&list.input), items)?;
+        let mut rows = self.with_alias(plan, &relation.alias)?;
+        let marker = rows.columns.pop().filter(|_| query.from.as_ref().is_some_and(|from| is_nullable(from, index)));
+        let renamed: HashMap<_, _> = operands.into_iter().zip(rows.columns.split_off(list.expr.len())).collect();
+        for position in pulled {
+            let expr = list.expr[position].clone().unalias().transform_up(|part| {
+                let operand = part.try_as_col().and_then(|column| renamed.get(column)).cloned();
+                Ok(operand.map_or(Transformed::no(part), |operand| Transformed::yes(operand.expr)))
+            });
+            let value = Value::new(expr.data()?, rows.columns[position].data_type.clone());
+            rows.columns[position] = marker.iter().fold(value, |value, marker| value.when(marker.expr.clone(), None));
+        }
+        Ok(rows)
+    }
+
+    fn with_alias(&mut self, plan: LogicalPlan, alias: &str) -> Result<Rows> {
+        let plan = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(Arc::new(plan), self.qualifier(alias))?);
+        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+    }
+}
+
+fn pulled_columns(plan: &LogicalPlan, query: &Query, index: usize) -> Vec<usize> {
+    use LogicalPlan::{Filter, Join, SubqueryAlias, TableScan};
+    let LogicalPlan::Projection(list) = plan else { return Vec::new() };
+    let may_move = |item: &Expr| {
+        terms_of(item) <= PULLED_TERMS_MAX && !has_subquery(item) && !item.is_volatile() && is_partial(item)
+    };
+    let mut pulled: Vec<usize> = (0..list.expr.len()).filter(|at| may_move(&list.expr[*at])).collect();
+    if pulled.is_empty()
+        || !matches!(*list.input, TableScan(_) | Filter(_) | Join(_) | SubqueryAlias(_))
+        || is_dimension(query, index)
+        || !plan.all_out_ref_exprs().is_empty()
+    {
+        return Vec::new();
+    }
+    let compared = compared_columns(query, index);
+    pulled.retain(|position| !compared.contains(position));
+    pulled
+}
+
+/// The columns of a relation that conditions and subqueries read. They may be keys, which must stay columns.
+fn compared_columns(query: &Query, index: usize) -> HashSet<usize> {
+    let mut found = HashSet::new();
+    let mut note = |part: &tree::Expr, depth: usize| {
+        if let Node::Column(column) = part.node {
+            found.extend((column.up == depth && column.relation == index).then_some(column.position));
+        }
+        false
+    };
+    for condition in query.from.iter().flat_map(From::conditions).chain(&query.condition) {
+        condition.any(&mut note);
+    }
+    query.any(&mut |part, depth| depth > 0 && note(part, depth));
+    found
+}
+
+/// Whether plain tables are joined to a hypertable. Their columns would be computed again for each of its rows.
+fn is_dimension(query: &Query, index: usize) -> bool {
+    let mut others = query.relations.iter().enumerate().filter(|(other, _)| *other != index);
+    others.any(|(_, other)| reads_hypertable(&other.source, true))
+        && !reads_hypertable(&query.relations[index].source, false)
+}
+
+fn reads_hypertable(source: &Source, counts_ctes: bool) -> bool {
+    let queries = match source {
+        Source::Table { table, .. } => return table.is_hypertable,
+        Source::Cte { .. } | Source::Part { .. } => return counts_ctes,
+        Source::View { query, .. } => vec![query.as_ref()],
+        other => other.queries(),
+    };
+    let mut relations = queries.into_iter().flat_map(|query| &query.relations);
+    deeper(|| relations.any(|relation| reads_hypertable(&relation.source, counts_ctes)))
+}
+
+/// Whether an outer join may fill the relation's columns with NULLs.
+fn is_nullable(mut from: &From, index: usize) -> bool {
+    while let From::Join(join) = from {
+        from = match (&join.kind, join.right.relations().contains(&index)) {
+            (JoinKind::Inner | JoinKind::Left, false) => &join.left,
+            (JoinKind::Inner | JoinKind::Right, true) => &join.right,
+            _ => return true,
+        };
+    }
+    false
+}
