@@ -194,6 +194,8 @@ pub struct Settings {
     pub random: Option<Random>,
     /// Whether the client gets Arrow, in which a numeric that can be infinite would be a text instead of a decimal.
     pub keeps_decimals: bool,
+    /// Number of calls of `set_config`, after each of which routines compile their expressions again.
+    pub set_config_count: u64,
 }
 
 #[derive(Clone, Debug)]

@@ -14,6 +14,8 @@ use std::sync::OnceLock;
 /// Maximum number of operators and brackets on one path into an expression. Each of them may add a level to the tree,
 /// which later passes traverse recursively.
 const DEPTH_MAX: usize = 4096;
+/// Levels that a query or a join in parentheses counts as. Its operators take far more stack than those of a value.
+const QUERY_DEPTH: usize = 32;
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -170,7 +172,10 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         match &token.token {
             Token::LParen | Token::LBracket => outer.push(std::mem::take(&mut level)),
             Token::RParen | Token::RBracket if let Some(around) = outer.pop() => {
-                level = DepthBound { bracket: around.bracket.max(level.deepest + 1), ..around };
+                level = DepthBound {
+                    bracket: around.bracket.max(level.deepest + if level.has_query { QUERY_DEPTH } else { 1 }),
+                    ..around
+                };
                 level.operators += usize::from(token.token == Token::RBracket);
             }
             token => level.count(token),
@@ -189,6 +194,7 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
 #[derive(Clone, Copy, Default)]
 struct DepthBound {
     deepest: usize,
+    has_query: bool,
     /// Number of ANDs, ORs and the like since the last comma.
     junctions: usize,
     /// Depth of the deepest term since the last comma.
@@ -201,11 +207,19 @@ struct DepthBound {
 
 impl DepthBound {
     fn count(&mut self, token: &Token) {
-        use sqlparser::keywords::Keyword::{AND, AT, COLLATE, EXCEPT, INTERSECT, IS, JOIN, NOT, OR, UNION};
+        use sqlparser::keywords::Keyword::{
+            AND, AT, COLLATE, EXCEPT, FETCH, INTERSECT, IS, JOIN, LIMIT, NOT, OFFSET, OR, SELECT, UNION, VALUES,
+        };
         match token {
-            Token::Comma | Token::SemiColon => *self = Self { deepest: self.deepest, ..Self::default() },
+            Token::Comma | Token::SemiColon => {
+                *self = Self { deepest: self.deepest, has_query: self.has_query, ..Self::default() }
+            }
             Token::Word(word) => match word.keyword {
-                AND | OR | UNION | EXCEPT | INTERSECT | JOIN => {
+                SELECT | VALUES | LIMIT | OFFSET | FETCH => self.has_query = true,
+                UNION | EXCEPT | INTERSECT | JOIN => {
+                    *self = Self { junctions: self.junctions + 2, operators: 0, bracket: 0, has_query: true, ..*self };
+                }
+                AND | OR => {
                     *self = Self { junctions: self.junctions + 1, operators: 0, bracket: 0, ..*self };
                 }
                 NOT | IS | AT | COLLATE => self.operators += 1,

@@ -113,6 +113,7 @@ async fn what_nests_too_deep_is_refused_soon() {
     };
     for statement in [
         nested("(SELECT ", "1", ")", 40),
+        grown("{SELECT n FROM (}SELECT n FROM h{) x}", 1000),
         nested("NOT (", "true", ")", 5000),
         nested("", "n", " + 1", 5000),
         nested("", "n", "::text || 'a'", 5000),
