@@ -1,4 +1,5 @@
 -- Statements that grow, each after its name. A part in braces is repeated, with `#` counting from 1 and `@` from 0.
+-- `$` is the number of copies.
 -- The first statement creates their table. A kind that is "limited" is refused beyond 10 or 14 levels.
 table: SET meridian.enable_plan_cache = off; CREATE TEMPORARY TABLE g AS SELECT 1 AS n, 1.5::float8 AS f, 1.5::numeric(10, 2) AS d, 1.5::numeric AS u, 'a'::text AS s, true AS b, timestamptz '2024-01-01' AS t, interval '1 hour' AS i, '[1]'::jsonb AS j, ARRAY[1] AS a
 
@@ -90,7 +91,7 @@ GROUP BY: SELECT count(*) FROM g GROUP BY n{, n + #}
 ORDER BY: SELECT n FROM g ORDER BY f{, n + #}
 VALUES: SELECT count(*) FROM (VALUES (0){, (abs(#))}) v
 UNION ALL: SELECT count(*) FROM (SELECT 0{ UNION ALL SELECT n + # FROM g}) u
-unused CTEs: WITH c0 AS (SELECT n FROM g){, c# AS (SELECT n + 1 AS n FROM c@)} SELECT n FROM c1
+chained CTEs: WITH c0 AS (SELECT n FROM g){, c# AS (SELECT n + 1 AS n FROM c@)} SELECT n FROM c$
 nested FROM: {SELECT n + n - 1 AS n FROM (}SELECT n FROM g{) x}
 nested subqueries (limited): SELECT {(SELECT }n{)} FROM g
 nested quotient subqueries (limited): SELECT {(SELECT max(1 / n) + }1{ FROM g)}

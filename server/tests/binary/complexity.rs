@@ -45,6 +45,7 @@ async fn long_conditions_are_answered() {
 
 fn grown(template: &str, size: usize) -> String {
     let copy = |part: &str, at: usize| part.replace('#', &(at + 1).to_string()).replace('@', &at.to_string());
+    let template = template.replace('$', &size.to_string());
     let parts = template.split(['{', '}']).zip([1, size].into_iter().cycle());
     parts.flat_map(|(part, count)| (0..count).map(move |at| copy(part, at))).collect()
 }

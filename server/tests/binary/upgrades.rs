@@ -18,6 +18,7 @@ const QUERIES: &[&str] = &[
     "SELECT sum(step) FROM (SELECT value - lag(value) OVER (PARTITION BY device ORDER BY time) step FROM readings) s",
     "SELECT time_bucket_gapfill('12 hours', time) AS bucket, device, locf(max(value)) FROM readings \
      WHERE time >= '2026-01-04Z' AND time < '2026-01-07Z' GROUP BY 1, 2 ORDER BY 1, 2",
+    "SELECT device, sum(time - '2026-01-01Z'), avg(time - '2026-01-01Z') FROM readings GROUP BY 1 ORDER BY 1",
     "SELECT site FROM devices WHERE device = 'd2'",
 ];
 

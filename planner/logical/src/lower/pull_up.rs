@@ -14,16 +14,20 @@ use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Source};
 
 use super::{Lowering, Result, Rows, Value};
 use crate::functions::closure::terms_of;
+use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::is_partial;
 
 /// Most terms of a column that is copied to each use. Nested subqueries would otherwise multiply it.
 const PULLED_TERMS_MAX: usize = 32;
+/// Most computing select lists in a row that the optimizer may merge. Each makes their expressions deeper.
+const MERGED_LISTS_MAX: usize = 32;
 
 impl Lowering<'_> {
     /// Names the rows of a query's relation. The returned values are expressions over the plan's columns.
     pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &Query, index: usize) -> Result<Rows> {
         let relation = &query.relations[index];
+        let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
         let pulled = pulled_columns(&plan, query, index);
         let list = match plan {
             LogicalPlan::Projection(list) if !pulled.is_empty() => list,
@@ -57,6 +61,16 @@ impl Lowering<'_> {
         let plan = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(Arc::new(plan), self.qualifier(alias))?);
         Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
+}
+
+fn stacked_lists(mut plan: &LogicalPlan) -> usize {
+    let computes = |item: &Expr| matches!(item, Expr::Alias(alias) if alias.expr.try_as_col().is_none());
+    let mut count = 0;
+    while matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_)) {
+        count += usize::from(matches!(plan, LogicalPlan::Projection(list) if list.expr.iter().any(computes)));
+        plan = plan.inputs()[0];
+    }
+    count
 }
 
 fn pulled_columns(plan: &LogicalPlan, query: &Query, index: usize) -> Vec<usize> {
