@@ -45,13 +45,13 @@ use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan, Project
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree;
 use meridian_planner_syntax::output_names::HIDDEN;
 
 use self::ctes::CteRows;
 use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
-use self::side_effects::StateAccess;
 pub(crate) use self::value::Value;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::relations::Relations;

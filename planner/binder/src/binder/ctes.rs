@@ -33,9 +33,11 @@ impl Binder<'_> {
             return Err(SqlError::new(DUPLICATE_ALIAS, message).at(place_of(again.alias.name.span)));
         }
         let mut unbound: Vec<&ast::Cte> = cte_tables.iter().collect();
+        // A stored view lists its CTEs in the order in which they were bound.
+        let sees_later = *recursive && !self.is_in_view();
         while !unbound.is_empty() {
-            let written = unbound.remove(if *recursive { first_independent(&unbound) } else { 0 });
-            if *recursive {
+            let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
+            if sees_later {
                 self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
             self.level().recursion = recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
 use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Order, Query};
 use meridian_planner_binder::types::Type;
 
@@ -14,7 +15,6 @@ use super::from::after_from;
 use super::keys::Use;
 use super::limits::sorted;
 use super::sets::has_set;
-use super::side_effects::StateAccess;
 use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;

@@ -40,7 +40,10 @@ pub(crate) fn guard_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
 fn guard_node(plan: LogicalPlan) -> Result<LogicalPlan> {
     match plan {
         // Filters of a scan are used only for pruning.
-        LogicalPlan::TableScan(_) => Ok(plan),
+        LogicalPlan::TableScan(mut scan) => {
+            scan.filters.iter_mut().for_each(long_chains::balance);
+            Ok(LogicalPlan::TableScan(scan))
+        }
         LogicalPlan::Filter(filter) => guard_filter(filter).map(LogicalPlan::Filter),
         plan => {
             let schema = merge_schema(&plan.inputs());

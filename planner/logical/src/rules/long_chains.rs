@@ -56,7 +56,7 @@ pub(super) fn operands(expr: Expr, op: Operator) -> Vec<Expr> {
     found
 }
 
-fn balance(condition: &mut Expr) {
+pub(super) fn balance(condition: &mut Expr) {
     let Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) = condition else {
         return;
     };

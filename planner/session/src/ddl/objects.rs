@@ -10,6 +10,7 @@ use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_planner_syntax::relation_names::visit_named_relations;
 use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
+use meridian_planner_syntax::statements::views::has_check_option;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
@@ -93,6 +94,7 @@ impl Session {
                     }
                     Ok(())
                 })?;
+                self.check_view_clauses(&view, catalog)?;
                 ObjectKind::View(view)
             }
             NewObject::Sequence { sequence, owner } => {
@@ -265,9 +267,13 @@ pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
 
 /// The options that the cluster's version can store. An access node of 0.2.0 would ignore them (R43).
 pub(crate) fn storable_options(options: ViewOptions, catalog: &StatementCatalog) -> Result<ViewOptions, SqlError> {
-    match catalog.view.cluster_version().require(ClusterVersion::SECOND, "security_invoker or security_barrier") {
+    match catalog
+        .view
+        .cluster_version()
+        .require(ClusterVersion::SECOND, "security_invoker, security_barrier or CHECK OPTION")
+    {
         Ok(()) => Ok(options),
-        Err(refusal) if options.is_invoker || options.is_barrier => Err(refusal.into()),
+        Err(refusal) if options.is_invoker || options.is_barrier || has_check_option(&options) => Err(refusal.into()),
         Err(_) => Ok(ViewOptions::default()),
     }
 }

@@ -164,14 +164,13 @@ impl StatementExecutor for RoutineExecutor<'_> {
     fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()> {
         Box::pin(async move {
             // INSERTs must not share a run with those of another subtransaction, role or search path.
-            self.session.end_run(false).await?;
+            self.session.dml().end_run(false).await?;
             let outer = self.session.code.level.clone();
             let entered = match block {
                 BlockKind::Routine(callee) => self.enter_routine(callee)?,
                 BlockKind::Subtransaction => {
                     let mark = Box::new(self.session.open_mut()?.mark());
                     let settings = self.session.settings().clone();
-                    self.session.code.level.has_handler = true;
                     EnteredBlock::Subtransaction { mark, settings, cursor_mark: self.session.cursors.mark() }
                 }
             };
@@ -187,7 +186,8 @@ impl StatementExecutor for RoutineExecutor<'_> {
             self.session.code.level = outer;
             match entered {
                 EnteredBlock::Routine(former) => {
-                    let sent = if end == BlockEnd::Succeeded { self.session.end_run(false).await } else { Ok(()) };
+                    let sent =
+                        if end == BlockEnd::Succeeded { self.session.dml().end_run(false).await } else { Ok(()) };
                     self.restore_settings(former);
                     sent?;
                 }

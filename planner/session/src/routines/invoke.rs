@@ -93,7 +93,7 @@ impl RoutineExecutor<'_> {
     }
 
     async fn catalog_for_call(&mut self) -> Result<StatementCatalog, SqlError> {
-        self.session.end_run(false).await?;
+        self.session.dml().end_run(false).await?;
         self.session.catalog_now(&self.session.code.cancel()).await
     }
 
