@@ -1,6 +1,6 @@
 //! Partial functions reject some ordinary values, as a division or a cast of a text does. Queries keep such values away
-//! with conditions, so a plan must not evaluate a partial function for rows that its query excludes. A volatile call counts
-//! too, since it may have side effects.
+//! with conditions, so a plan must not evaluate a partial function for rows that its query excludes. A volatile
+//! call counts too, since it may have side effects.
 
 use arrow::datatypes::DataType;
 use datafusion::logical_expr::expr::ScalarFunction;

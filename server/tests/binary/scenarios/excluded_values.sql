@@ -63,7 +63,6 @@ SELECT CASE WHEN v > 100 THEN current_setting('no.such') END FROM t;
 SELECT sum(100 / v) FROM t GROUP BY id HAVING id < 3 ORDER BY 1;
 SELECT array_agg(x + 1 ORDER BY x * 2) FILTER (WHERE dev = 1) FROM big;
 SELECT count(*) FROM t a JOIN t b ON b.v = 0 OR a.id < 100 / b.v WHERE a.id + 1 > 0;
-SELECT * FROM ordered ORDER BY id;
 SELECT v = 0 OR 1 / v > 0 OR 2 / v > 0 OR 3 / v > 0 OR 4 / v > 0 OR 5 / v > 0 OR 6 / v > 0 OR 7 / v > 0 OR 8 / v > 0 OR 9 / nullif(v, 20) > 0 FROM t ORDER BY id;
 SELECT d.dev, x.*, x FROM meters d FULL JOIN (SELECT id, coalesce(v + 1, 0) w FROM t) x ON x.id = d.dev ORDER BY 1, 2;
 SELECT w, count(*), rank() OVER (ORDER BY w) FROM (SELECT v * 2 w FROM t) x GROUP BY ROLLUP (w) ORDER BY 1;

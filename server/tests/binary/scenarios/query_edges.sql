@@ -26,3 +26,4 @@ RESET timezone;
 SELECT array_agg(DISTINCT x ORDER BY x DESC), array_agg(DISTINCT x), array_agg(DISTINCT x) FILTER (WHERE false) FROM (VALUES (interval '1 mon'), (NULL), ('40 days')) v (x);
 SELECT (1, 1, 1, 1, 1, 1, 1, nullif(id, 3), 'a', 1.5) <= (1, 1, 1, 1, 1, 1, 1, 1, 'a', id) FROM t ORDER BY id;
 CREATE VIEW ordered AS SELECT id, (id + floor(random()), NULL::int) < (2, 1) AS is_less FROM t;
+SELECT * FROM ordered ORDER BY id;
