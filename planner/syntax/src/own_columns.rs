@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::schema::TableSchema;
@@ -9,6 +10,7 @@ use sqlparser::ast::{AccessExpr, Expr, Ident};
 
 use crate::name::identifier;
 use crate::printing::sql_text;
+use crate::statements::constraints::{columns_in, renamed};
 use crate::statements::indexes::IndexShape;
 use crate::trees::parse_expression;
 use crate::walk::visit_expressions_mut;
@@ -40,6 +42,25 @@ pub fn unqualify_columns(table: &mut Table) {
             ConstraintKind::Foreign(_) => {}
         }
     }
+}
+
+/// Gives the checks that read a table's whole row its new name. `from` is the former one.
+pub fn rename_whole_row(table: &mut Table, from: &str) -> Result<(), SqlError> {
+    if table.schema.position(from).is_some() {
+        return Ok(());
+    }
+    for constraint in &mut table.constraints {
+        if let ConstraintKind::Check(text) = &mut constraint.kind
+            && parse_expression(text).is_ok_and(|check| columns_in(&check).contains(from))
+        {
+            if table.schema.position(&table.name).is_some() {
+                let message = format!("column \"{}\" would hide the row that a check reads", table.name);
+                return Err(SqlError::unsupported(message));
+            }
+            *text = renamed(text, from, &table.name)?;
+        }
+    }
+    Ok(())
 }
 
 /// `None` if the expression has no qualified column.

@@ -548,8 +548,15 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         SetValue::Default
     } else if cursor.eat_word("interval") {
         let text = cursor.string().ok_or_else(|| cursor.error())?;
-        let _ = cursor.eat_words(&["hour", "to", "minute"]) || cursor.eat_word("hour");
-        SetValue::Value(hours_east(&text).map_or(text, |hours| hours.to_string()))
+        let number = text.trim().parse::<f64>().ok();
+        let hours = if cursor.eat_word("minute") || cursor.eat_words(&["hour", "to", "minute"]) {
+            hours_east(&text).or(number.map(|minutes| minutes.trunc() / 60.0))
+        } else if cursor.eat_word("hour") {
+            hours_east(&text).or(number).map(f64::trunc)
+        } else {
+            hours_east(&text)
+        };
+        SetValue::Value(hours.map_or(text, |hours| hours.to_string()))
     } else {
         set_value(cursor)?
     };

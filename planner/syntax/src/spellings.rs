@@ -84,7 +84,9 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 tokens.drain(at + 1..at + 3);
             }
             // In MERGE.
-            [Keyword::INSERT, Keyword::DEFAULT, Keyword::VALUES] => {
+            [Keyword::INSERT, Keyword::DEFAULT, Keyword::VALUES]
+                if at > 0 && keyword(&tokens[at - 1]) == Keyword::THEN =>
+            {
                 let default = tokens.remove(at + 1);
                 let span = default.span;
                 tokens.splice(
@@ -300,6 +302,7 @@ fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
         return;
     }
     let (end, span) = (parser.index().min(rest.len()), tokens[only].span);
+    let end = rest[..end].iter().position(|word| keyword(word) == Keyword::TABLESAMPLE).unwrap_or(end);
     let hint = [Token::make_keyword("WITH"), Token::LParen, Token::make_word(ONLY_HINT, Some('"')), Token::RParen];
     rest.splice(end..end, hint.map(|token| TokenWithSpan::new(token, span)));
     tokens.splice(only.., rest);

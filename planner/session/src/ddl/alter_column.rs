@@ -11,7 +11,7 @@ use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::IdentityChange;
 use meridian_planner_syntax::statements::backfill::backfill_update;
 use meridian_planner_syntax::statements::columns::{ColumnValue, NewColumn};
-use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_from};
+use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_from, renamed_in_index};
 use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_planner_syntax::trees::parse_expression;
@@ -343,9 +343,7 @@ fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Res
     for constraint in table.constraints.iter_mut().filter(|constraint| depends_on(constraint, id, from)) {
         match &mut constraint.kind {
             ConstraintKind::Check(text) => *text = renamed(text)?,
-            ConstraintKind::Index(text) => {
-                *text = meridian_planner_syntax::statements::constraints::renamed_words(text, from, to)?
-            }
+            ConstraintKind::Index(text) => *text = renamed_in_index(text, from, to)?,
             ConstraintKind::Key(key) => {
                 for text in key.parts.iter_mut().chain(&mut key.condition) {
                     *text = renamed(text)?;

@@ -6,7 +6,7 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::own_columns::unqualify_columns;
+use meridian_planner_syntax::own_columns::{rename_whole_row, unqualify_columns};
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
@@ -181,6 +181,7 @@ impl Session {
         catalog.check_free(&moved.namespace, &moved.name)?;
         self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
         unqualify_columns(&mut moved);
+        rename_whole_row(&mut moved, &table.name)?;
         self.keep_table(moved.clone())?;
         self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
         self.follow_type((&table.namespace, &table.name), &path(&moved), &self.current_catalog()).await?;

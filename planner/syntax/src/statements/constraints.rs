@@ -12,7 +12,7 @@ use sqlparser::tokenizer::Token;
 
 use super::indexes::{IndexShape, plain_column};
 use crate::ignored_clauses::ignore;
-use crate::name::{Name, identifier, object_name};
+use crate::name::{Name, ident, identifier, object_name};
 use crate::printing::sql_text;
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
@@ -152,7 +152,7 @@ pub fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     let fields = field_places(&expr);
     let rename = |name: &mut ast::Ident| {
         if identifier(name) == from && !fields.contains(&name.span) {
-            *name = ast::Ident::with_quote('"', to);
+            *name = ident(to);
         }
     };
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
@@ -166,8 +166,18 @@ pub fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     Ok(sql_text(&expr))
 }
 
-/// A text that is no expression, such as an index's list of columns, with another name for a column.
-pub fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
+/// Like [`renamed`], for the stored text of an index that is not unique.
+pub fn renamed_in_index(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
+    let Some(mut index) = IndexShape::parse(text) else { return renamed_words(text, from, to) };
+    for value in index.parts.iter_mut().map(|part| &mut part.value).chain(&mut index.condition) {
+        *value = renamed(value, from, to)?;
+    }
+    index.included.iter_mut().filter(|column| *column == from).for_each(|column| to.clone_into(column));
+    Ok(index.stored())
+}
+
+/// An older release has stored some indexes as texts that are no valid SQL.
+fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     let (mut made, mut copied) = (String::new(), 0);
     for token in tokenize(text)? {
         let Token::Word(word) = &token.token else { continue };
