@@ -245,6 +245,37 @@ fn nothing_unfinished_is_left() {
     check_all(|_, source| source.unfinished());
 }
 
+/// `{ .. }` alone only asks for the kind of a node.
+#[test]
+fn patterns_of_syntax_nodes_name_every_field() {
+    check_all(|path, source| {
+        if !path.starts_with("planner/syntax/src") && !path.starts_with("planner/binder/src") {
+            return vec![];
+        }
+        let code = source.code.join(" ");
+        let code = code.split("mod tests {").next().unwrap();
+        let imports = code.split("use sqlparser::").skip(1).filter_map(|rest| rest.split(';').next());
+        let imported: Vec<_> = imports
+            .flat_map(|list| list.split([',', '}']))
+            .filter_map(|item| item.rsplit([':', '{', ' ']).find(|word| !["", "self"].contains(word)))
+            .collect();
+        let mut open = Vec::new();
+        let mut faults = Vec::new();
+        for (at, brace) in code.match_indices(['{', '}']) {
+            let before = code[..at].trim_end();
+            if brace == "{" {
+                open.push(before.rsplit([' ', '(', '[', '|', '&']).next().unwrap());
+            } else if let Some(node) = open.pop()
+                && before.strip_suffix("..").is_some_and(|fields| fields.trim_end().ends_with(','))
+                && imported.contains(&node.split("::").next().unwrap())
+            {
+                faults.push(format!("takes {node} apart with `..`"));
+            }
+        }
+        faults
+    });
+}
+
 #[test]
 fn every_exception_says_why() {
     check_all(|_, source| source.exceptions_without_reason());

@@ -104,3 +104,51 @@ SELECT count(*) FROM (SELECT * FROM t TABLESAMPLE BERNOULLI (100) OFFSET 2) x;
 --> 3
 --! CREATE TABLE n (id int PRIMARY KEY ENFORCED) STRICT;
 --! INSERT OR ABORT INTO n VALUES (1);
+
+-- Clauses within expressions, and after the end of a statement.
+SELECT 'a' LIKE ANY (ARRAY['a']) ESCAPE 'a';
+--> error 42601
+SELECT 'a' LIKE ALL (ARRAY['a']) FILTER (WHERE false);
+--> error 42601
+SELECT float8(v) FILTER (WHERE false) FROM t;
+--> error 42809
+SELECT id FROM t GROUP BY GROUPING SETS (ROLLUP (id, *));
+--> error 42601
+SELECT rank(1, *) WITHIN GROUP (ORDER BY id) FROM t;
+--> error 42601
+SELECT 'é'::varchar(1 OCTETS);
+--> error 42601
+SELECT * FROM generate_series(1, 2) g (a text);
+--> error 42601
+UPDATE t SET (id, v) = ROW(1, 2) FILTER (WHERE false);
+--> error 42601
+COPY (TABLE t) TO STDOUT WHERE id = 1;
+--> error 42601
+COPY t TO STDOUT (FORMAT csv) LIMIT 1;
+--> error 42601
+COPY t FROM STDIN (FORMAT csv) HEADER;
+--> error 42601
+COPY t FROM STDIN WHERE id = 1) LIMIT (1;
+--> error 42601
+DROP TABLE t CASCADE RESTRICT;
+--> error 42601
+SET TIME ZONE INTERVAL '5' SECOND;
+--> error 42601
+CREATE SCHEMA k.l;
+--> error 42601
+CREATE TABLE k (id serial DEFAULT 5);
+--> error 42601
+CREATE TABLE k (id int GENERATED ALWAYS AS);
+--> error 42601
+CREATE INDEX ON t (id) WHERE missing;
+--> error 42703
+CREATE UNIQUE INDEX ON t (id) INCLUDE (missing);
+--> error 42703
+ALTER TABLE t VALIDATE CONSTRAINT missing;
+--> error 42704
+CREATE TABLE k (id int UNIQUE NULLS NOT DISTINCT, name text COLLATE pg_catalog."default") USING heap WITHOUT OIDS;
+INSERT INTO k VALUES (NULL), (NULL);
+--> error 23505
+SELECT U&"\0069d" FROM t ORDER BY 1 FOR READ ONLY;
+SET TIME ZONE INTERVAL '90' MINUTE;
+SELECT extract(timezone FROM now());

@@ -50,3 +50,10 @@ CREATE TABLE u AS SELECT 1 AS id, '2 days' AS span;
 --> 2; 3
 --! SELECT INTERVAL 5 DAY, INTERVAL (span) FROM u WHERE INTERVAL '1 day' < INTERVAL span;
 --> 5 days|2 days
+
+CREATE FUNCTION floor(room text, width int) RETURNS text LANGUAGE sql AS 'SELECT left(room, width)';
+CREATE FUNCTION convert(a int, b int) RETURNS int LANGUAGE sql AS 'SELECT a * b';
+CREATE FUNCTION json_table(a int) RETURNS int LANGUAGE sql AS 'SELECT a';
+SELECT floor('304', 1), s.floor('304', 2), pg_catalog.floor(1.5), pg_catalog.substr('abc', 2), convert(a, a) FROM json_table(3) a;
+WITH recursive AS (SELECT 1 and, 2 like, 3 collate, 4 select) SELECT * INTO temp FROM recursive;
+SELECT temp.and, temp.like, temp.collate, temp.select FROM temp;

@@ -76,3 +76,52 @@ INSERT INTO b2 VALUES (21);
 --> error 23505
 INSERT INTO b3 VALUES (0);
 --> error 23514
+
+-- A view keeps the scopes and clauses of its query.
+CREATE TABLE r AS SELECT generate_series(1, 3) id;
+CREATE VIEW with_schema AS SELECT s.r.id FROM r;
+CREATE VIEW sampled AS SELECT count(*) FROM r TABLESAMPLE BERNOULLI (0);
+CREATE VIEW shadowed AS WITH r AS (SELECT max(id) FROM r) TABLE r;
+CREATE VIEW framed AS SELECT count(*) OVER (PARTITION BY id < length('''''') ROWS 1 PRECEDING EXCLUDE CURRENT ROW) FROM ONLY r;
+ALTER TABLE r RENAME TO r2;
+SELECT *, (SELECT sum(count) FROM framed) FROM with_schema, sampled, shadowed ORDER BY id;
+SELECT 1 AS id INTO "x""""y";
+TABLE "x""""y";
+
+-- A default calls the overload that its statement has chosen.
+CREATE SCHEMA other;
+CREATE FUNCTION kind(int) RETURNS text LANGUAGE sql AS $$SELECT 'number'$$;
+CREATE FUNCTION other.kind(boolean) RETURNS text LANGUAGE sql AS $$SELECT 'flag'$$;
+CREATE FUNCTION other.length(boolean, int) RETURNS int LANGUAGE sql AS 'SELECT 7';
+SET search_path = s, other;
+CREATE TABLE called (a text DEFAULT kind(1), b text DEFAULT kind(true), c int DEFAULT length(true, 1));
+SET search_path = s;
+INSERT INTO called DEFAULT VALUES RETURNING *;
+DROP SCHEMA other CASCADE;
+
+-- Other ways to drop a relation that a default names.
+CREATE TABLE lender (id serial, v int);
+CREATE TABLE debtor (id int DEFAULT nextval('lender_id_seq'), source text DEFAULT 'sampled'::regclass::text);
+CREATE SEQUENCE tickets;
+CREATE DOMAIN ticket AS int DEFAULT nextval('tickets');
+ALTER TABLE lender DROP id;
+--> error 2BP01
+DROP VIEW sampled;
+--> error 2BP01
+DROP SEQUENCE tickets;
+--> error 2BP01
+ALTER TABLE lender DROP id CASCADE;
+DROP VIEW sampled CASCADE;
+DROP SEQUENCE tickets CASCADE;
+INSERT INTO debtor DEFAULT VALUES RETURNING *, to_regtype('ticket');
+
+-- A rename changes only the names that mean its object.
+CREATE TABLE whole (lower text, a text, CHECK (whole IS NOT NULL));
+CREATE INDEX by_case ON whole (lower(a), lower);
+CREATE VIEW all_sampled AS SELECT count(*) FROM ONLY whole w TABLESAMPLE BERNOULLI (100);
+ALTER TABLE whole RENAME lower TO b;
+ALTER TABLE whole RENAME TO entire;
+INSERT INTO entire VALUES ('a', 'b');
+INSERT INTO entire VALUES ('a', NULL);
+--> error 23514
+SELECT pg_get_indexdef('by_case'::regclass), * FROM all_sampled;
