@@ -3,15 +3,12 @@
 //!
 //! Modules in order; each uses only those above it.
 
-mod frame;
 mod state;
+mod executor;
 mod host;
-mod evaluate;
-mod perform;
-mod raise;
-mod interpret;
 mod distributed;
 mod invoke;
+mod hypertable_calls;
 mod reach;
 mod triggers;
 mod overloads;
@@ -19,5 +16,7 @@ mod dependents;
 mod define;
 mod define_trigger;
 
+pub(crate) use self::executor::RoutineExecutor;
+pub(crate) use self::invoke::describe_code;
 pub(crate) use self::state::Code;
 pub(crate) use self::triggers::{CheckerCode, Write};
