@@ -6,7 +6,7 @@ use meridian_pgtypes::{Format, from_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{HypertableCall, Partitioning, SpaceCall, Statement};
-use meridian_planner_syntax::statements::hypertable::{FUNCTIONS, chunk_interval};
+use meridian_planner_syntax::statements::hypertable::{FUNCTIONS, chunk_interval, partition_count};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION};
 
@@ -147,13 +147,6 @@ impl NamedArguments<'_> {
 
 fn shown(value: &Datum) -> Option<String> {
     value.shown(&Format::default())
-}
-
-fn partition_count(count: i64) -> Result<u32, SqlError> {
-    match u32::try_from(count) {
-        Ok(count @ 1..=32767) => Ok(count),
-        _ => Err(invalid("invalid number of partitions: must be between 1 and 32767")),
-    }
 }
 
 fn invalid(message: &str) -> SqlError {

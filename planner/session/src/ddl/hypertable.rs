@@ -9,7 +9,9 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::default_policy;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{ChunkInterval, HypertableCall};
-use meridian_planner_syntax::statements::table_options::{Options, partition_column, script, takes_defaults};
+use meridian_planner_syntax::statements::table_options::{
+    Options, hypertable_statements, partition_column, takes_defaults,
+};
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
 use meridian_proto::schema::Column;
@@ -108,7 +110,7 @@ impl Session {
             let message = format!("using column \"{}\" as partitioning column", partition_column(&options, &table)?);
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        for statement in self.parse(&script(&options, &table)?)? {
+        for statement in hypertable_statements(&options, &table)? {
             Box::pin(self.dispatch(&statement, &[], cancel)).await?;
         }
         if takes_defaults(&options)

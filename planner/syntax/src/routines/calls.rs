@@ -37,7 +37,19 @@ impl ast::Visitor for Search<'_> {
 
     fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<()> {
         match table {
-            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. } => self.check(name),
+            TableFactor::Table {
+                name,
+                args: Some(_),
+                alias: _,
+                with_hints: _,
+                version: _,
+                with_ordinality: _,
+                partitions: _,
+                json_path: _,
+                sample: _,
+                index_hints: _,
+            }
+            | TableFactor::Function { name, lateral: _, args: _, with_ordinality: _, alias: _ } => self.check(name),
             _ => ControlFlow::Continue(()),
         }
     }

@@ -94,7 +94,8 @@ fn next_field(cursor: &mut Cursor) -> Option<String> {
 /// The expression of a SELECT that has one column and no further clause.
 pub fn lone_expression(query: &ast::Query) -> Option<&Expr> {
     let select = query.body.as_select()?;
-    let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] = select.projection.as_slice() else {
+    let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ }] = select.projection.as_slice()
+    else {
         return None;
     };
     let has_clause = query.with.is_some()

@@ -126,7 +126,17 @@ impl Call {
     /// Reads `SELECT procedure(...)`; `None` for any other query.
     fn of_query(query: &ast::Query) -> Option<Self> {
         let expr = lone_expression(query)?;
-        let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expr else {
+        let ast::Expr::Function(ast::Function {
+            name,
+            args: ast::FunctionArguments::List(list),
+            uses_odbc_syntax: _,
+            parameters: _,
+            within_group: _,
+            filter: _,
+            null_treatment: _,
+            over: _,
+        }) = expr
+        else {
             return None;
         };
         Some(Self { name: object_name(name).ok()?, arguments: list.args.clone() })

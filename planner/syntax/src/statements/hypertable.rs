@@ -3,7 +3,7 @@
 
 use meridian_pgtypes::parse_interval;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, SelectItem, TableFactor};
 
@@ -22,11 +22,24 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Statement> {
         (
             [
                 SelectItem::UnnamedExpr(Expr::Function(call))
-                | SelectItem::ExprWithAlias { expr: Expr::Function(call), .. },
+                | SelectItem::ExprWithAlias { expr: Expr::Function(call), alias: _ },
             ],
             from,
         ) => (&call.name, !from.is_empty()),
-        (items, [from]) if let TableFactor::Table { name, args: Some(_), .. } = &from.relation => {
+        (items, [from])
+            if let TableFactor::Table {
+                name,
+                args: Some(_),
+                alias: _,
+                with_hints: _,
+                version: _,
+                with_ordinality: _,
+                partitions: _,
+                json_path: _,
+                sample: _,
+                index_hints: _,
+            } = &from.relation =>
+        {
             (name, !items.iter().all(is_column) || select.selection.is_some())
         }
         _ => return None,
@@ -38,8 +51,10 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Statement> {
 
 pub fn argument_name(arg: &FunctionArg) -> Option<String> {
     match arg {
-        FunctionArg::Named { name, .. } => Some(name.value.to_ascii_lowercase()),
-        FunctionArg::ExprNamed { name: Expr::Identifier(name), .. } => Some(name.value.to_ascii_lowercase()),
+        FunctionArg::Named { name, arg: _, operator: _ } => Some(name.value.to_ascii_lowercase()),
+        FunctionArg::ExprNamed { name: Expr::Identifier(name), arg: _, operator: _ } => {
+            Some(name.value.to_ascii_lowercase())
+        }
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => match assignment(expr)? {
             (Expr::Identifier(name), _) => Some(name.value.to_ascii_lowercase()),
             _ => None,
@@ -50,8 +65,8 @@ pub fn argument_name(arg: &FunctionArg) -> Option<String> {
 
 pub fn argument_expr(arg: &FunctionArg) -> Option<&Expr> {
     match arg {
-        FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), .. }
-        | FunctionArg::ExprNamed { arg: FunctionArgExpr::Expr(expr), .. } => Some(expr),
+        FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), name: _, operator: _ }
+        | FunctionArg::ExprNamed { arg: FunctionArgExpr::Expr(expr), name: _, operator: _ } => Some(expr),
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(assignment(expr).map_or(expr, |(_, value)| value)),
         _ => None,
     }
@@ -76,4 +91,11 @@ fn interval_us(text: &str) -> Result<i64, SqlError> {
     let days = i64::from(interval.months) * 30 + i64::from(interval.days);
     let us = days.checked_mul(US_PER_DAY).and_then(|us| us.checked_add(interval.nanoseconds / 1000));
     us.ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "interval out of range"))
+}
+
+pub fn partition_count(count: i64) -> Result<u32, SqlError> {
+    match u32::try_from(count) {
+        Ok(count @ 1..=32767) => Ok(count),
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid number of partitions: must be between 1 and 32767")),
+    }
 }

@@ -12,8 +12,15 @@ use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_proto::time::US_PER_DAY;
 use sqlparser::tokenizer::Token;
 
-use super::compression_settings::{Definition, boolean, column_list, definitions, invalid, usual_name, value};
+use super::compression_settings::{
+    Definition, boolean, column_list, compression_options, definitions, invalid, usual_name, value,
+};
+use super::hypertable::{chunk_interval, partition_count};
 use crate::ignored_clauses::ignore;
+use crate::name::Name;
+use crate::statement::{
+    AlterCompression, ChunkInterval, CompressionOptions, HypertableCall, Partitioning, SpaceCall, Statement,
+};
 use crate::tokens::Cursor;
 
 const NAMES: [&str; 7] = [
@@ -89,29 +96,49 @@ pub fn takes_defaults(options: &Options) -> bool {
 }
 
 /// The statements that turn a new table into the hypertable of its options.
-pub fn script(options: &Options, table: &Table) -> Result<String, SqlError> {
-    let path = format!("{}.{}", quote_identifier(&table.namespace), quote_identifier(&table.name));
-    let time = partition_column(options, table)?;
-    let mut hashed = partitions(options, "hash_partitions")?.into_iter();
-    let mut arguments = vec![literal(&path), literal(time)];
-    arguments.extend(hashed.next());
-    if let Some(text) = options.get("chunk_interval") {
-        let width =
-            text.parse::<i64>().map_or_else(|_| format!("INTERVAL {}", literal(text)), |width| width.to_string());
-        arguments.push(format!("chunk_time_interval => {width}"));
+pub fn hypertable_statements(options: &Options, table: &Table) -> Result<Vec<Statement>, SqlError> {
+    let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+    let time_column = partition_column(options, table)?.to_owned();
+    let hashed = partitions(options, "hash_partitions")?.into_iter();
+    let hashed = hashed.map(|(column, count)| partition_count(count).map(|count| (column, count)));
+    let mut hashed = hashed.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let factor = options.get("replication_factor").map(|text| text.parse::<u16>().map(i64::from));
+    let create = HypertableCall {
+        function: "create_hypertable",
+        generalized: false,
+        table: name.clone(),
+        time_column,
+        space: hashed.next().map(|(column, count)| (column, Some(count))).into_iter().collect(),
+        interval: options.get("chunk_interval").map(|text| chunk_interval(text)).transpose()?,
+        replication_factor: factor.transpose().map_err(|_| invalid("invalid replication factor"))?,
+        data_nodes: Vec::new(),
+        if_not_exists: false,
+        migrate_data: false,
+        create_default_indexes: flag(options, "create_default_indexes")?.unwrap_or(true),
+    };
+    let mut statements = vec![Statement::CreateHypertable(create.into())];
+    statements.extend(hashed.map(|(column, count)| new_dimension(&name, column, Partitioning::Hash(count))));
+    for (column, width) in partitions(options, "range_partitions")? {
+        statements.push(new_dimension(&name, column, Partitioning::Range(ChunkInterval::Integer(width))));
     }
-    if let Some(text) = options.get("replication_factor") {
-        let factor: u16 = text.parse().map_err(|_| invalid("invalid replication factor"))?;
-        arguments.push(format!("replication_factor => {factor}"));
+    if let Some(options) = compression(options)? {
+        statements
+            .push(Statement::AlterCompression(AlterCompression { table: name, if_exists: false, options }.into()));
     }
-    arguments
-        .extend(flag(options, "create_default_indexes")?.map(|is_on| format!("create_default_indexes => {is_on}")));
-    let mut statements = vec![format!("SELECT create_hypertable({})", arguments.join(", "))];
-    let ranges = partitions(options, "range_partitions")?.into_iter().map(|range| format!("by_range({range})"));
-    statements
-        .extend(hashed.chain(ranges).map(|dimension| format!("SELECT add_dimension({}, {dimension})", literal(&path))));
-    statements.extend(compression(options)?.map(|settings| format!("ALTER TABLE {path} SET ({settings})")));
-    Ok(statements.join("; "))
+    Ok(statements)
+}
+
+fn new_dimension(table: &Name, column: String, partitioning: Partitioning) -> Statement {
+    let call = SpaceCall {
+        function: "add_dimension",
+        generalized: false,
+        table: table.clone(),
+        added: Some(column),
+        dimension: None,
+        partitioning,
+        if_not_exists: false,
+    };
+    Statement::ChangeSpace(call.into())
 }
 
 /// The options of a hypertable as `name=value`; `None` for a plain table.
@@ -147,12 +174,12 @@ pub fn shown(table: &Table) -> Option<Vec<String>> {
     Some(options.iter().map(|(name, value)| format!("timescaledb.{name}={value}")).collect())
 }
 
-/// Reads `device 4, site 2`. Returns each dimension as two arguments of a call.
-fn partitions(options: &Options, name: &str) -> Result<Vec<String>, SqlError> {
-    let dimension = |cursor: &mut Cursor| -> Result<String, SqlError> {
+/// Reads `device 4, site 2`.
+fn partitions(options: &Options, name: &str) -> Result<Vec<(String, i64)>, SqlError> {
+    let dimension = |cursor: &mut Cursor| -> Result<(String, i64), SqlError> {
         let column = cursor.identifier()?;
-        let count: u64 = value(cursor)?.parse().map_err(|_| cursor.error())?;
-        Ok(format!("{}, {count}", literal(&column)))
+        let count = value(cursor)?.parse().map_err(|_| cursor.error())?;
+        Ok((column, count))
     };
     column_list(options.get(name).map_or("", String::as_str), dimension).ok_or_else(|| {
         invalid(format!("invalid value for timescaledb.{name}"))
@@ -160,11 +187,15 @@ fn partitions(options: &Options, name: &str) -> Result<Vec<String>, SqlError> {
     })
 }
 
-fn compression(options: &Options) -> Result<Option<String>, SqlError> {
-    let setting = |name: &str| Some(format!(", timescaledb.{name} = {}", literal(options.get(name)?)));
-    let settings: String = OF_COMPRESSION.into_iter().filter_map(setting).collect();
-    let is_on = flag(options, "columnstore")?.or((takes_defaults(options) || !settings.is_empty()).then_some(true));
-    Ok(is_on.map(|is_on| format!("timescaledb.compress = {is_on}{settings}")))
+fn compression(options: &Options) -> Result<Option<CompressionOptions>, SqlError> {
+    let setting = |name: &str| {
+        let value = Some(options.get(name)?.clone());
+        Some(Definition { namespace: Some("timescaledb".to_owned()), name: name.to_owned(), value })
+    };
+    let settings: Vec<_> = OF_COMPRESSION.into_iter().filter_map(setting).collect();
+    let compress = flag(options, "columnstore")?.or((takes_defaults(options) || !settings.is_empty()).then_some(true));
+    let settings = compression_options(settings, false)?;
+    Ok(compress.is_some().then_some(CompressionOptions { compress, ..settings }))
 }
 
 fn shown_width(width: i64, is_integer: bool) -> String {
@@ -185,8 +216,4 @@ pub fn direction(by: &OrderBy) -> &'static str {
 
 fn flag(options: &Options, name: &str) -> Result<Option<bool>, SqlError> {
     options.get(name).map(|text| boolean(name, text)).transpose()
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
