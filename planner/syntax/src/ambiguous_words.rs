@@ -128,7 +128,7 @@ fn is_in_select_list(parser: &Parser, at: usize) -> bool {
             (Token::RParen, ..) => depth += 1,
             (_, K::SELECT | K::RETURNING, 0) => return true,
             (_, K::FROM, 0) if before > 0 && word_at(parser, before - 1) == K::DISTINCT => {}
-            (_, K::FROM | K::WHERE, 0) => return false,
+            (_, K::FROM | K::WHERE | K::UNION | K::INTERSECT | K::EXCEPT, 0) => return false,
             _ => {}
         }
     }

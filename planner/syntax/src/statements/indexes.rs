@@ -40,7 +40,7 @@ impl IndexShape<ast::Expr> {
             predicate,
             name: _,
             table_name: _,
-            unique: _,
+            unique,
             concurrently: _,
             r#async: _,
             if_not_exists: _,
@@ -54,7 +54,8 @@ impl IndexShape<ast::Expr> {
             let ast::OrderByOptions { sort, nulls_first } = options;
             let is_descending = *sort == Some(ast::OrderBySort::Desc);
             IndexPart {
-                value: bare(expr),
+                // The error for a duplicate shows the parentheses of a key's expression.
+                value: if *unique { expr.clone() } else { bare(expr) },
                 column: plain_column(part),
                 class: operator_class.as_ref().and_then(|name| name.0.last()?.as_ident().map(identifier)),
                 is_descending,
