@@ -30,11 +30,13 @@ mod groups;
 mod ordering;
 mod select;
 mod set_operations;
+mod updatable_views;
 mod parts;
 mod ctes;
 mod locking;
 mod queries;
 mod targets;
+mod ordered_defaults;
 mod update_delete;
 mod insert;
 mod insert_values;
@@ -53,6 +55,7 @@ pub use self::clause::Clause;
 use self::parts::StatementState;
 pub use self::procedures::BoundCall;
 use self::scope::Level;
+pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
 use crate::catalog::Catalog;
 use crate::tree::{Query, Source};
@@ -122,6 +125,10 @@ pub struct Binder<'a> {
     /// The variable that was bound last, if its expression does not tell all about it.
     last_variable: Option<Box<(crate::tree::Expr, VariableParameter)>>,
     nesting: Nesting,
+    /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
+    locks_rows: bool,
+    /// Whether the next relation is that below a written view, whose privileges are checked with the write.
+    writes_first_relation: bool,
     /// `None` unless a statement that writes or locks rows is bound.
     statement: Option<StatementState<'a>>,
 }
@@ -148,13 +155,15 @@ impl<'a> Binder<'a> {
             is_in_function: false,
             last_variable: None,
             nesting: Nesting::default(),
+            locks_rows: false,
+            writes_first_relation: false,
             statement: None,
         }
     }
 
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
         let bound = self.open_query(query, purpose.clause)?;
-        self.assigned(bound, purpose)
+        self.assigned(Query { locks_rows: self.locks_rows, ..bound }, purpose)
     }
 
     /// Binds expressions over given rows, as the targets of a query that reads those rows.
