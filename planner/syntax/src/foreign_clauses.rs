@@ -8,34 +8,17 @@ mod queries;
 mod dml;
 mod ddl;
 
-use std::ops::ControlFlow;
-
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast;
 use sqlparser::tokenizer::TokenWithSpan;
 
 pub use self::expressions::has_aggregate_clause;
 use self::rejection::{ClauseCheck, reject};
-use crate::ignored_clauses::ignore;
 use crate::walk::Walk;
 
 /// Fails with 42601 if any part of a statement has such a clause.
 pub(crate) fn check_clauses(statement: &impl ast::Visit, tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     statement.walk(&mut ClauseChecker { tokens }).break_value().map_or(Ok(()), Err)
-}
-
-/// Notes FOR UPDATE and FOR SHARE in a query that is run without row locks.
-pub(crate) fn ignore_row_locks(query: &ast::Query) {
-    struct LockSearch;
-
-    impl ast::Visitor for LockSearch {
-        type Break = ();
-
-        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-            if query.locks.is_empty() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        }
-    }
-    ignore(&[(query.walk(&mut LockSearch).is_break(), "a row lock in this statement")]);
 }
 
 struct ClauseChecker<'a> {

@@ -15,7 +15,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::calls::procedure_call;
 use crate::current_database::written_databases;
 use crate::dialect::Postgres;
-use crate::foreign_clauses::{check_clauses, ignore_row_locks};
+use crate::foreign_clauses::check_clauses;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
 use crate::printing::sql_text;
@@ -230,7 +230,7 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             _ => return Err(cursor.error()),
         };
         ignore(&[(*unlogged, "UNLOGGED")]);
-        ignore_row_locks(&query);
+
         let table = create_table::placed(object_name(&parts.into())?, *temporary)?;
         let mut query = *query;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {

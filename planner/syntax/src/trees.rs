@@ -12,8 +12,8 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
+use crate::foreign_clauses::check_clauses;
 pub use crate::foreign_clauses::has_aggregate_clause;
-use crate::foreign_clauses::{check_clauses, ignore_row_locks};
 use crate::name::Name;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
@@ -27,11 +27,6 @@ const RECURSION_MAX: usize = 100;
 /// Parses the tokens of a single query.
 pub(crate) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
     query_from(TextOrigin::Client, text, tokens)
-}
-
-/// Parses the query of a materialized view, a new table or a COPY. These take no row locks.
-pub(crate) fn parse_unlocked_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
-    parse_query(text, tokens).inspect(|query| ignore_row_locks(query))
 }
 
 /// Parses a query that Meridian has printed. A stored view keeps the clauses that an earlier release accepted.

@@ -17,7 +17,7 @@ use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::statement::{ChunkInterval, CompressionOptions, CreateTableAs, OnCommit, Statement};
 use crate::tokens::Cursor;
-use crate::trees::parse_unlocked_query;
+use crate::trees::parse_query;
 
 #[derive(Clone, Debug)]
 pub enum ContinuousStatement {
@@ -115,7 +115,7 @@ fn defining_query(cursor: &mut Cursor) -> Result<(Arc<ast::Query>, bool), SqlErr
     }
     cursor.expect_word("as")?;
     let (tokens, has_rows) = without_data(cursor.rest());
-    Ok((parse_unlocked_query(cursor.text, tokens)?, has_rows))
+    Ok((parse_query(cursor.text, tokens)?, has_rows))
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -12,12 +12,12 @@ use sqlparser::tokenizer::Token;
 use crate::name::Name;
 use crate::statement::{CopyFrom, CopyTo, Statement};
 use crate::tokens::Cursor;
-use crate::trees::{columns_query, parse_unlocked_query, parse_within};
+use crate::trees::{columns_query, parse_query, parse_within};
 
 /// Reads a statement after the word COPY.
 pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
-        let query = parse_unlocked_query(cursor.text, cursor.up_to_close()?)?;
+        let query = parse_query(cursor.text, cursor.up_to_close()?)?;
         cursor.expect_word("to")?;
         expect_client(cursor, "STDOUT")?;
         let options = parse_options(cursor)?;

@@ -12,7 +12,7 @@ use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::{Name, TEMPORARY};
 use crate::statement::{CreateTable, CreateTableAs, Like, OnCommit, Statement};
 use crate::tokens::Cursor;
-use crate::trees::{parse_sql, parse_unlocked_query};
+use crate::trees::{parse_query, parse_sql};
 
 pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let (text, (all, has_rows)) = (cursor.text, without_data(cursor.rest()));
@@ -40,7 +40,7 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
         cursor.identifier()?;
     }
     if options.is_empty() && cursor.eat_word("as") {
-        let (columns, query) = (column_names(&mut elements)?, parse_unlocked_query(text, cursor.rest())?);
+        let (columns, query) = (column_names(&mut elements)?, parse_query(text, cursor.rest())?);
         return Ok(Statement::CreateTableAs(
             CreateTableAs { table, columns, query, has_rows, on_commit, if_not_exists }.into(),
         ));
