@@ -286,6 +286,15 @@ fn patterns_of_syntax_nodes_name_every_field() {
 }
 
 #[test]
+fn ddl_calls_neither_routines_nor_the_dispatcher() {
+    check_all(|path, source| {
+        let used = ["crate::routines", "crate::dispatch", ".dispatch("].into_iter();
+        let used = used.filter(|name| path.starts_with("planner/session/src/ddl") && source.text.contains(name));
+        used.map(|name| format!("uses `{name}`")).collect()
+    });
+}
+
+#[test]
 fn every_exception_says_why() {
     check_all(|_, source| source.exceptions_without_reason());
 }

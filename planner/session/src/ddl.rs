@@ -1,13 +1,16 @@
-//! DDL statements, and their shared steps: IF EXISTS, checks of expressions, and proposals to the catalog.
+//! DDL statements. A [`DdlExecutor`] runs them within the transaction of a session. It writes rows through `dml`, and
+//! knows routines only as objects of the catalog.
 
-pub(crate) mod constraints;
+mod constraints;
 mod create_table;
-pub(crate) mod alter_column;
+mod alter_column;
 mod dependents;
-pub(crate) mod definitions;
+mod definitions;
 mod domains;
-pub(crate) mod composites;
+mod composites;
 mod named_relations;
+mod overloads;
+pub(crate) mod routine_dependents;
 mod objects;
 mod materialized;
 mod continuous;
@@ -18,7 +21,7 @@ mod validate_constraints;
 mod alter_column_type;
 mod comments;
 mod default_indexes;
-pub(crate) mod hypertable;
+mod hypertable;
 mod migrate;
 mod dimensions;
 mod compression_settings;
@@ -30,21 +33,19 @@ mod truncate;
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
-use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::Statement;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{DUPLICATE_TABLE, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
-use meridian_proto::{Refusal, TableId};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
 use crate::dml::constraint_checker::Watch;
 use crate::dml::rows::RowMaker;
-use crate::query::PlannedQuery;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
@@ -53,40 +54,68 @@ pub(crate) fn done(tag: &str) -> Outcome {
     Outcome::Done { tag: tag.to_owned() }
 }
 
-impl Session {
-    /// Fails with the error, or turns it into a notice for IF EXISTS and IF NOT EXISTS.
-    pub(crate) fn skip_if(&mut self, is_allowed: bool, error: SqlError) -> Result<(), SqlError> {
-        if !is_allowed {
-            return Err(error);
-        }
-        let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { SUCCESSFUL_COMPLETION };
-        self.notice("NOTICE", sqlstate, format!("{}, skipping", error.message));
-        Ok(())
-    }
+/// Changes definitions within the transaction of a session, and brings existing rows in line with them.
+pub(crate) struct DdlExecutor<'s> {
+    session: &'s mut Session,
+}
 
-    /// The transaction's newest definition of a table, to be changed.
-    pub(crate) async fn definition(&mut self, id: TableId) -> Result<(Table, StatementCatalog), SqlError> {
-        let catalog = self.describing_catalog(false).await?;
-        let table = catalog.table(id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
-        Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
+impl Session {
+    pub(crate) fn ddl(&mut self) -> DdlExecutor<'_> {
+        DdlExecutor { session: self }
+    }
+}
+
+impl DdlExecutor<'_> {
+    pub(crate) async fn run(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        match statement {
+            Statement::Truncate { names, only, cascade, restarts } => {
+                Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
+            }
+            Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
+            Statement::Comment { on, text } => self.comment(on, text, cancel).await,
+            Statement::CreateTable(create) => Box::pin(self.create_table(create, cancel)).await,
+            Statement::CreateTableAs(create) => Box::pin(self.create_table_as(create, parameters, cancel)).await,
+            Statement::DropTable { names, if_exists, cascade } => {
+                self.drop_tables(names, *if_exists, *cascade, cancel).await
+            }
+            Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
+            Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
+            Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
+            Statement::AlterCompression(alter) => Box::pin(self.set_compression(alter, cancel)).await,
+            Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
+            Statement::CreateObject(create) => self.create_object(create, cancel).await,
+            Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
+            Statement::Role(role) => self.change_roles(role, cancel).await,
+            Statement::CreateExtension { name, if_not_exists, schema } => {
+                Box::pin(self.create_extension(name, *if_not_exists, schema.as_deref(), cancel)).await
+            }
+            Statement::DropExtensions { names, if_exists } => {
+                Box::pin(self.drop_extensions(names, *if_exists, cancel)).await
+            }
+            Statement::Database(statement) => Box::pin(self.change_databases(statement, cancel)).await,
+            Statement::CreateMaterialized(create) => Box::pin(self.create_materialized(create, cancel)).await,
+            Statement::RefreshMaterialized { name, has_rows } => {
+                Box::pin(self.refresh_materialized(name, *has_rows, cancel)).await
+            }
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the statement is no DDL")),
+        }
     }
 
     /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and
     /// not at the first row.
-    pub(crate) fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        Watch::new(table, &self.planning(catalog))?;
-        RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog)).map(drop)
-    }
-
-    /// All rows of a query that the gateway asks for itself.
-    pub(crate) async fn rows_of(&mut self, text: &str, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
-        let PlannedQuery { plan, .. } = self.plan_query(parse_query_text(text)?.as_ref(), &[], cancel).await?;
-        self.all_rows(plan, cancel).await
+    fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        Watch::new(table, &self.session.planning(catalog))?;
+        RowMaker::new(Arc::new(table.clone()), vec![], &self.session.planning(catalog)).map(drop)
     }
 
     /// Proposes a command, and sends the notices of its reply to the client.
-    pub(crate) async fn propose(&mut self, command: Command, cancel: &CancellationToken) -> Result<Reply, SqlError> {
-        let gateway = Arc::clone(&self.gateway);
+    async fn propose(&mut self, command: Command, cancel: &CancellationToken) -> Result<Reply, SqlError> {
+        let gateway = Arc::clone(&self.session.gateway);
         let proposed = gateway.cluster.meta.propose(command, meta_deadline());
         // Not cancelled once it is sent, since it may be applied all the same.
         check(cancel)?;
@@ -95,9 +124,9 @@ impl Session {
         Ok(reply)
     }
 
-    pub(crate) fn tell_skipped(&mut self, reply: &Reply) {
+    fn tell_skipped(&mut self, reply: &Reply) {
         match reply {
-            Reply::Skipped(text) => self.notice("NOTICE", DUPLICATE_TABLE, text.clone()),
+            Reply::Skipped(text) => self.session.notice("NOTICE", DUPLICATE_TABLE, text.clone()),
             Reply::Batch(replies) => replies.iter().for_each(|reply| self.tell_skipped(reply)),
             _ => {}
         }

@@ -38,32 +38,33 @@ impl Session {
             | Statement::Change(_)
             | Statement::Merge(_)
             | Statement::Steps(_) => Box::pin(self.dml().write(statement, parameters, cancel)).await,
-            Statement::Truncate { names, only, cascade, restarts } => {
-                Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
-            }
-            Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
-            Statement::Comment { on, text } => self.comment(on, text, cancel).await,
+            Statement::Truncate { .. }
+            | Statement::AlterObject(_)
+            | Statement::Comment { .. }
+            | Statement::CreateTable(_)
+            | Statement::CreateTableAs(_)
+            | Statement::DropTable { .. }
+            | Statement::CreateHypertable(_)
+            | Statement::ChangeSpace(_)
+            | Statement::Continuous(_)
+            | Statement::AlterCompression(_)
+            | Statement::AlterTable(_)
+            | Statement::CreateObject(_)
+            | Statement::DropObjects(_)
+            | Statement::Role(_)
+            | Statement::CreateExtension { .. }
+            | Statement::DropExtensions { .. }
+            | Statement::Database(_)
+            | Statement::CreateMaterialized(_)
+            | Statement::RefreshMaterialized { .. } => Box::pin(self.ddl().run(statement, parameters, cancel)).await,
             Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
             Statement::CopyFrom(copy) => self.dml().copy_from(copy, cancel).await,
             Statement::CopyTo(copy) => self.dml().copy_to(copy, cancel).await,
-            Statement::CreateTable(create) => Box::pin(self.create_table(create, cancel)).await,
-            Statement::CreateTableAs(create) => Box::pin(self.create_table_as(create, parameters, cancel)).await,
-            Statement::DropTable { names, if_exists, cascade } => {
-                self.drop_tables(names, *if_exists, *cascade, cancel).await
-            }
-            Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
-            Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
             Statement::HypertableQuery { query, .. } => {
                 Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
             }
-            Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
-            Statement::AlterCompression(alter) => Box::pin(self.set_compression(alter, cancel)).await,
-            Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
-            Statement::CreateObject(create) => self.create_object(create, cancel).await,
-            Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
-            Statement::Role(role) => self.change_roles(role, cancel).await,
-            Statement::Call(query) => match Box::pin(self.called_refresh(query, parameters, cancel)).await? {
-                Some((refresh, batches)) => Box::pin(self.refresh_in_batches(refresh, batches, cancel)).await,
+            Statement::Call(query) => match Box::pin(self.ddl().called_refresh(query, parameters, cancel)).await? {
+                Some((refresh, batches)) => Box::pin(self.ddl().refresh_in_batches(refresh, batches, cancel)).await,
                 None => self.call(query, parameters, cancel).await,
             },
             Statement::Code(code) => RoutineExecutor::new(self).run(code, parameters).await,
@@ -81,17 +82,6 @@ impl Session {
                 Box::pin(self.dml().set_constraints(names, *defers, cancel)).await
             }
             Statement::LockTables(lock) => Box::pin(self.lock_tables(lock, cancel)).await,
-            Statement::CreateExtension { name, if_not_exists, schema } => {
-                Box::pin(self.create_extension(name, *if_not_exists, schema.as_deref(), cancel)).await
-            }
-            Statement::DropExtensions { names, if_exists } => {
-                Box::pin(self.drop_extensions(names, *if_exists, cancel)).await
-            }
-            Statement::Database(statement) => Box::pin(self.change_databases(statement, cancel)).await,
-            Statement::CreateMaterialized(create) => Box::pin(self.create_materialized(create, cancel)).await,
-            Statement::RefreshMaterialized { name, has_rows } => {
-                Box::pin(self.refresh_materialized(name, *has_rows, cancel)).await
-            }
             Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {
                 if *session {

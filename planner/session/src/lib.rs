@@ -1,6 +1,6 @@
 //! Runs statements. A [`Session`] gets texts and parameters from a door of the gateway, and `dispatch` hands each
-//! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. These five use one another: DDL runs an
-//! UPDATE, which fires triggers, which run DDL. This crate knows no wire protocol.
+//! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. DDL and routines use `dml`, and
+//! routines use `ddl`. Each borrows the session for its transaction. This crate knows no wire protocol.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -31,6 +31,7 @@ use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::survey_tables;
 use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
@@ -447,6 +448,12 @@ impl Session {
         let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
         let evaluate = |(expr, sql_type): (&ast::Expr, &SqlType)| constant_of(&planning, expr, sql_type);
         arguments.iter().zip(types).map(evaluate).collect()
+    }
+
+    /// All rows of a query that the gateway asks for itself.
+    pub(crate) async fn rows_of(&mut self, text: &str, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
+        let PlannedQuery { plan, .. } = self.plan_query(parse_query_text(text)?.as_ref(), &[], cancel).await?;
+        self.all_rows(plan, cancel).await
     }
 }
 

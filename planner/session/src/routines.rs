@@ -12,8 +12,6 @@ mod hypertable_calls;
 mod reach;
 mod triggers;
 mod for_writes;
-mod overloads;
-mod dependents;
 mod define;
 mod define_trigger;
 

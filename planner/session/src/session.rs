@@ -407,4 +407,14 @@ impl Session {
             self.gateway.locks.end(self.pid, true);
         }
     }
+
+    /// Fails with the error, or turns it into a notice for IF EXISTS and IF NOT EXISTS.
+    pub(crate) fn skip_if(&mut self, is_allowed: bool, error: SqlError) -> Result<(), SqlError> {
+        if !is_allowed {
+            return Err(error);
+        }
+        let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { SUCCESSFUL_COMPLETION };
+        self.notice("NOTICE", sqlstate, format!("{}, skipping", error.message));
+        Ok(())
+    }
 }

@@ -1,13 +1,15 @@
 //! SET, SHOW and RESET.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_base::settings::Settings;
+use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_syntax::statement::SetValue;
-use meridian_proto::sqlstate::NO_ACTIVE_SQL_TRANSACTION;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, NO_ACTIVE_SQL_TRANSACTION};
 
 use crate::query::columns::{schema_of, text_column};
 use crate::session::Session;
@@ -54,6 +56,74 @@ impl Session {
         let all = self.settings().all();
         let rows = all.into_iter().map(|setting| vec![setting.name, setting.value, setting.description.to_owned()]);
         texts(show_all_columns(), rows.collect(), "SHOW")
+    }
+
+    /// Name of the role that statements run as.
+    pub(crate) fn role_name(&self) -> String {
+        let settings = self.settings();
+        let role = settings.text("role");
+        if role == "none" { settings.text("session_authorization") } else { role }.to_owned()
+    }
+
+    /// The role that statements run as, with its privileges in this view.
+    pub(crate) fn actor(&self, view: &CatalogView) -> Arc<Actor> {
+        let name = self.role_name();
+        let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((version, actor)) = &*known
+            && *version == view.version()
+            && actor.name == name
+        {
+            return Arc::clone(actor);
+        }
+        let actor = Arc::new(Actor::find(view, &name).unwrap_or_else(|| Actor::nobody(&name)));
+        *known = Some((view.version(), Arc::clone(&actor)));
+        actor
+    }
+
+    /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
+    pub fn switch_role(&mut self, role: String) -> String {
+        let mut settings = self.settings();
+        let before = settings.text("role").to_owned();
+        settings.assign("role", Some(role), true);
+        before
+    }
+
+    /// SET ROLE and SET SESSION AUTHORIZATION.
+    pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+        self.code.check_may_set_role(name)?;
+        let view = self.gateway.cluster.catalog.current();
+        let value = match value {
+            SetValue::Default => None,
+            SetValue::Value(value) if value == "none" && name == "role" => None,
+            SetValue::Value(value) => Some(value.trim_matches('"').replace("\"\"", "\"")),
+        };
+        if let Some(wanted) = &value {
+            let role = role_id(&view, wanted)?;
+            let by = if name == "role" {
+                self.settings().text("session_authorization").to_owned()
+            } else {
+                self.user.clone()
+            };
+            let actor = Actor::find(&view, &by).unwrap_or_else(|| Actor::nobody(&by));
+            let may = if name == "role" { actor.is_member(role) } else { actor.is_superuser || actor.role == role };
+            if !may {
+                let what = if name == "role" {
+                    format!("set role \"{wanted}\"")
+                } else {
+                    "set session authorization".to_owned()
+                };
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}")));
+            }
+        }
+        let mut settings = self.settings();
+        if name != "role" {
+            settings.assign("role", None, local);
+        }
+        settings.assign(name, value, local);
+        drop(settings);
+        let is_superuser = self.actor(&view).is_superuser;
+        self.settings().assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+        Ok(Outcome::Done { tag: "SET".to_owned() })
     }
 }
 

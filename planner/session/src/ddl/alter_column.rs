@@ -29,13 +29,12 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::create_table::{relation_name, sequence_for};
-use super::{column_mut, named_column};
+use super::{DdlExecutor, column_mut, named_column};
 use crate::dml::table_keys::referring;
-use crate::session::Session;
 use crate::transaction::pending_ddl::sequence_owner;
 
-impl Session {
-    pub(crate) async fn add_column(
+impl DdlExecutor<'_> {
+    pub(super) async fn add_column(
         &mut self,
         before: Table,
         new: &NewColumn,
@@ -44,7 +43,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let name = &new.column.name;
         if let Err(taken) = check_column_name(&before, name) {
-            return self.skip_if(new.if_not_exists, taken);
+            return self.session.skip_if(new.if_not_exists, taken);
         }
         let mut table = before.clone();
         table.last_column.0 += 1;
@@ -60,7 +59,7 @@ impl Session {
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
         if let Some(value) = &new.value {
-            DefinitionPrinter::new(&self.planning(catalog), catalog).set_value(&mut table, name, value)?;
+            DefinitionPrinter::new(&self.session.planning(catalog), catalog).set_value(&mut table, name, value)?;
         }
         self.check_expressions(&table, catalog)?;
         let is_null = |value: &ColumnValue| *value == ColumnValue::Default(ast::Expr::value(ast::Value::Null));
@@ -80,20 +79,20 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn drop_column(
+    pub(super) async fn drop_column(
         &mut self,
         id: TableId,
         name: &str,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
+        let (table, catalog) = self.session.definition(id).await?;
         let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
         check_no_dimension(&table, column, name, "drop")?;
         self.remove_views(self.views_of_column(&table, name, &catalog), &what, cascade, cancel).await?;
         for trigger in self.triggers_of_column(&table, name, "")? {
             self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
-            self.keep(Command::DropObject { oid: trigger.oid })?;
+            self.session.keep(Command::DropObject { oid: trigger.oid })?;
         }
         for computed in computed_from(&table, name) {
             self.cascade_to(cascade, &what, &format!("column {computed} of table {}", table.name))?;
@@ -111,9 +110,9 @@ impl Session {
                 &[Arc::new(table.clone())],
             ))
             .await?;
-            self.keep(Command::DropObject { oid: object.oid })?;
+            self.session.keep(Command::DropObject { oid: object.oid })?;
         }
-        let (mut table, catalog) = self.definition(id).await?;
+        let (mut table, catalog) = self.session.definition(id).await?;
         table.schema.columns.retain(|of| of.id != column);
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);
@@ -123,7 +122,7 @@ impl Session {
         self.keep_columns(table, (Some(name), None), &catalog).await
     }
 
-    pub(crate) async fn rename_column(
+    pub(super) async fn rename_column(
         &mut self,
         before: Table,
         from: &str,
@@ -138,21 +137,21 @@ impl Session {
         self.keep_columns(table, (Some(from), Some(to)), catalog).await
     }
 
-    pub(crate) async fn set_not_null(
+    pub(super) async fn set_not_null(
         &mut self,
         id: TableId,
         name: &str,
         not_null: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (mut table, _) = self.definition(id).await?;
+        let (mut table, _) = self.session.definition(id).await?;
         let column = named_column(&table, name)?;
         if column.not_null == not_null {
             return Ok(());
         }
         if not_null {
             Box::pin(self.prove_not_null(&table, name, cancel)).await?;
-            (table, _) = self.definition(id).await?;
+            (table, _) = self.session.definition(id).await?;
         } else if table.hypertable().is_some_and(|hypertable| hypertable.time_column == column.id) {
             return Err(SqlError::unsupported(format!(
                 "cannot drop not-null constraint from a time-partitioned column \"{name}\""
@@ -161,16 +160,16 @@ impl Session {
             return Err(SqlError::new(INVALID_TABLE_DEFINITION, format!("column \"{name}\" is in a primary key")));
         }
         column_mut(&mut table, name)?.not_null = not_null;
-        self.keep_table(table)
+        self.session.keep_table(table)
     }
 
-    pub(crate) async fn set_default(
+    pub(super) async fn set_default(
         &mut self,
         id: TableId,
         name: &str,
         default: Option<&ast::Expr>,
     ) -> Result<(), SqlError> {
-        let (mut table, catalog) = self.definition(id).await?;
+        let (mut table, catalog) = self.session.definition(id).await?;
         if let Some(kind) = table.generated(named_column(&table, name)?.id) {
             let kind = if matches!(kind, GeneratedKind::Stored(_)) { "a generated" } else { "an identity" };
             return Err(SqlError::new(
@@ -180,7 +179,7 @@ impl Session {
         }
         self.replace_default(&mut table, name, default, &catalog)?;
         self.check_expressions(&table, &catalog)?;
-        self.keep_table(table)
+        self.session.keep_table(table)
     }
 
     pub(super) fn replace_default(
@@ -192,10 +191,10 @@ impl Session {
     ) -> Result<(), SqlError> {
         column_mut(table, name)?.default = None;
         let Some(value) = default.cloned().map(ColumnValue::Default) else { return Ok(()) };
-        DefinitionPrinter::new(&self.planning(catalog), catalog).set_value(table, name, &value)
+        DefinitionPrinter::new(&self.session.planning(catalog), catalog).set_value(table, name, &value)
     }
 
-    pub(crate) async fn add_identity(
+    pub(super) async fn add_identity(
         &mut self,
         before: Table,
         name: &str,
@@ -214,7 +213,7 @@ impl Session {
         let object = sequence_for(&before, column, &sequence, options.name.clone(), catalog);
         self.keep_column_sequence(object, before.id, catalog).await?;
         table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
-        self.keep_table(table)
+        self.session.keep_table(table)
     }
 
     /// Creates the sequence of a column. It belongs to the table's owner, whoever alters the table.
@@ -226,10 +225,11 @@ impl Session {
     ) -> Result<(), SqlError> {
         let object = relation_name(&sequence.namespace, &sequence.name);
         self.keep_new_object(sequence, catalog).await?;
-        self.keep(Command::ChangeAccess { object, change: AccessChange::Own(catalog.view.access(table.0).owner) })
+        self.session
+            .keep(Command::ChangeAccess { object, change: AccessChange::Own(catalog.view.access(table.0).owner) })
     }
 
-    pub(crate) async fn alter_identity(
+    pub(super) async fn alter_identity(
         &mut self,
         mut table: Table,
         name: &str,
@@ -244,7 +244,7 @@ impl Session {
         let sequence = catalog.objects().into_iter().find(|object| sequence_owner(object) == Some((table.id, column)));
         let Some((place, sequence)) = place.zip(sequence) else {
             let message = format!("column \"{name}\" of relation \"{}\" is not an identity column", table.name);
-            return self.skip_if(
+            return self.session.skip_if(
                 matches!(change, IdentityChange::Drop { if_exists: true }),
                 SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message),
             );
@@ -257,25 +257,25 @@ impl Session {
                 table.generated[place].kind = GeneratedKind::Identity { is_always: *is_always }
             }
             IdentityChange::Drop { .. } => {
-                self.keep(Command::DropObject { oid: sequence.oid })?;
+                self.session.keep(Command::DropObject { oid: sequence.oid })?;
                 table.generated.remove(place);
                 column_mut(&mut table, name)?.default = None;
             }
         }
-        self.keep_table(table)
+        self.session.keep_table(table)
     }
 
     /// Gives new columns their values in all rows. `values` are as for [`backfill_update`].
-    pub(crate) async fn fill(
+    pub(super) async fn fill(
         &mut self,
         table: &Table,
         values: Vec<(String, Option<ast::Expr>)>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.store_columns(table.id, cancel).await?;
+        self.session.store_columns(table.id, cancel).await?;
         let update =
             backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
-        Box::pin(self.dml().write(&update, &[], cancel)).await.map(drop)
+        Box::pin(self.session.dml().write(&update, &[], cancel)).await.map(drop)
     }
 }
 

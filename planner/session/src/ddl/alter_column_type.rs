@@ -21,9 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
 use super::constraints::{check_sortable, check_spelling};
-use super::{column_mut, named_column};
+use super::{DdlExecutor, column_mut, named_column};
 use crate::dml::table_keys::keys_of;
-use crate::session::Session;
 
 /// Start of the name of a column that holds a column's values in the new type until it takes that column's place.
 const RETYPED: &str = "meridian.retyped";
@@ -37,9 +36,9 @@ struct Retyped {
     value: Option<ast::Expr>,
 }
 
-impl Session {
+impl DdlExecutor<'_> {
     /// Runs the first actions of ALTER TABLE: `drops`, and then the changes of types.
-    pub(crate) async fn drop_and_set_types(
+    pub(super) async fn drop_and_set_types(
         &mut self,
         id: TableId,
         drops: &[&TableAction],
@@ -67,7 +66,7 @@ impl Session {
         if types.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut table, catalog) = self.definition(id).await?;
+        let (mut table, catalog) = self.session.definition(id).await?;
         let (mut retyped, mut values) = (columns_to_change(&table, types, &catalog)?, Vec::new());
         for Retyped { old, new, value } in &mut retyped {
             let Some(value) = value else { continue };
@@ -80,7 +79,7 @@ impl Session {
             values.push((name, Some(value.clone())));
         }
         if !values.is_empty() {
-            self.keep_table(table.clone())?;
+            self.session.keep_table(table.clone())?;
             self.fill(&table, values, cancel).await?;
         }
         Ok(retyped)
@@ -94,7 +93,7 @@ impl Session {
         value: &ast::Expr,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let (planning, (columns, _)) = (self.planning(catalog), loose_columns(table)?);
+        let (planning, (columns, _)) = (self.session.planning(catalog), loose_columns(table)?);
 
         let planned = |to: &[&Column]| planning.value(value, &columns, Assignment::to(Clause::Transform, to));
         let Column { name, sql_type, .. } = column;
@@ -110,7 +109,7 @@ impl Session {
 
     /// Checks that whatever names the columns accepts their new types.
     async fn check_dependents(&mut self, id: TableId, retyped: &[Retyped]) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
+        let (table, catalog) = self.session.definition(id).await?;
         let mut after = table.clone();
         for Retyped { old, new, .. } in retyped {
             let column = column_mut(&mut after, &old.name)?;
@@ -137,7 +136,7 @@ impl Session {
         let filled: Vec<&Retyped> = retyped.iter().filter(|of| of.value.is_some()).collect();
         let renumber = |id: &mut ColumnId| *id = filled.iter().find(|of| of.old.id == *id).map_or(*id, |of| of.new.id);
         let references = self.forget_references(id, &filled).await?;
-        let ((mut table, _), mut required) = (self.definition(id).await?, Vec::new());
+        let ((mut table, _), mut required) = (self.session.definition(id).await?, Vec::new());
         table.schema.columns.retain(|column| filled.iter().all(|of| of.new.id != column.id));
         for Retyped { old, new, value } in retyped {
             // The statement may have dropped the column's default or NOT NULL meanwhile.
@@ -149,7 +148,7 @@ impl Session {
         }
         table.generated.iter_mut().map(|generated| &mut generated.column).for_each(renumber);
         table.constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(renumber);
-        self.keep_table(table.clone())?;
+        self.session.keep_table(table.clone())?;
         for name in required {
             self.set_not_null(id, name, true, cancel).await?;
         }
@@ -165,7 +164,7 @@ impl Session {
             constraint.columns.iter_mut().filter(|_| other == id).for_each(renumber);
             self.add_proved(other, constraint, cancel).await?;
         }
-        let catalog = self.describing_catalog(false).await?;
+        let catalog = self.session.describing_catalog(false).await?;
         filled.iter().try_for_each(|of| self.move_belongings(id, of.old.id, of.new.id, &catalog))
     }
 
@@ -177,7 +176,7 @@ impl Session {
     ) -> Result<Vec<(TableId, Constraint)>, SqlError> {
         let mut references = Vec::new();
         for Retyped { old, .. } in filled {
-            let catalog = self.describing_catalog(false).await?;
+            let catalog = self.session.describing_catalog(false).await?;
             for (other, constraint) in referring_to_column(&catalog, id, old.id) {
                 self.forget_constraint(other.id, &constraint.name).await?;
                 references.push((other.id, constraint));

@@ -20,24 +20,23 @@ use tokio_util::sync::CancellationToken;
 use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::relation_name;
-use super::done;
 use super::objects::{no_object, owned_object, owning_column, storable_options};
-use crate::session::Session;
+use super::{DdlExecutor, done};
 
-impl Session {
-    pub(crate) async fn alter_object(
+impl DdlExecutor<'_> {
+    pub(super) async fn alter_object(
         &mut self,
         alter: &AlterObject,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let tag = format!("ALTER {}", alter.kind.word().to_uppercase());
-        self.check_may_write(&tag)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(&tag)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         if let (Dropped::Index, ObjectChange::Rename(to), Some((table, _))) =
             (alter.kind, &alter.change, find_index(&catalog, &alter.name))
         {
             catalog.check_table_owner(&table)?;
-            self.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
+            self.session.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
         } else if let (ObjectChange::Tune, Some((table, _))) = (&alter.change, find_index(&catalog, &alter.name)) {
             catalog.check_table_owner(&table)?;
         } else if let Some(object) = owned_object(&catalog, alter.kind, &alter.name)? {
@@ -51,12 +50,12 @@ impl Session {
                 change => self.change_object(&object, change, &catalog).await?,
             }
         } else {
-            self.skip_if(alter.if_exists, no_object(alter.kind, &alter.name))?;
+            self.session.skip_if(alter.if_exists, no_object(alter.kind, &alter.name))?;
         }
         Ok(done(&tag))
     }
 
-    pub(crate) async fn change_object(
+    pub(super) async fn change_object(
         &mut self,
         object: &Object,
         change: &ObjectChange,
@@ -99,7 +98,7 @@ impl Session {
             (ObjectChange::AddLabel { label, if_not_exists, .. }, ObjectKind::Enum(labels))
                 if labels.contains(label) =>
             {
-                self.skip_if(
+                self.session.skip_if(
                     *if_not_exists,
                     SqlError::new(DUPLICATE_OBJECT, format!("enum label \"{label}\" already exists")),
                 )
@@ -114,16 +113,16 @@ impl Session {
     }
 
     /// Keeps an object's new definition for the commit. A sequence goes on from where it is.
-    pub(crate) fn keep_altered(&mut self, mut object: Object) -> Result<(), SqlError> {
+    pub(super) fn keep_altered(&mut self, mut object: Object) -> Result<(), SqlError> {
         if let ObjectKind::Sequence(sequence) = &mut object.kind {
-            self.gateway.sequences.alter(object.oid, sequence);
+            self.session.gateway.sequences.alter(object.oid, sequence);
             sequence.next = Some(NEXT_UNCHANGED);
         }
-        self.keep(Command::AlterObject(object))
+        self.session.keep(Command::AlterObject(object))
     }
 
     /// Gives an object another name. Views and defaults that name it follow.
-    pub(crate) async fn move_object(
+    pub(super) async fn move_object(
         &mut self,
         object: &Object,
         namespace: &str,
@@ -144,19 +143,19 @@ impl Session {
         self.redirect_views(catalog, from, &text)?;
         self.keep_altered(moved)?;
         if matches!(object.kind, ObjectKind::View(_)) {
-            self.follow_type(from, &text, &self.current_catalog()).await?;
+            self.follow_type(from, &text, &self.session.current_catalog()).await?;
         }
         self.follow_relation(from, &text, catalog).await
     }
 
     /// Replaces a sequence by a new one. So a rollback undoes the restart, and no gateway goes on with reserved values.
-    pub(crate) async fn restart_sequence(
+    pub(super) async fn restart_sequence(
         &mut self,
         object: &Object,
         sequence: Sequence,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        self.keep(Command::DropObject { oid: object.oid })?;
+        self.session.keep(Command::DropObject { oid: object.oid })?;
         let oid =
             self.keep_new_object(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog).await?;
         self.copy_comment((object.oid, ColumnId(0)), (oid, ColumnId(0)), catalog)?;
@@ -164,21 +163,21 @@ impl Session {
         let mut changes = std::iter::once(AccessChange::Own(access.owner))
             .chain(access.grants.iter().copied().map(AccessChange::Grant));
         changes.try_for_each(|change| {
-            self.keep(Command::ChangeAccess { object: relation_name(&object.namespace, &object.name), change })
+            self.session.keep(Command::ChangeAccess { object: relation_name(&object.namespace, &object.name), change })
         })
     }
 
-    pub(crate) fn copy_comment(
+    pub(super) fn copy_comment(
         &mut self,
         from: (u32, ColumnId),
         (object, column): (u32, ColumnId),
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let Some(text) = catalog.comments().get(&from).map(|text| (*text).to_owned()) else { return Ok(()) };
-        self.keep(Command::SetComment(Comment { object, column, text }))
+        self.session.keep(Command::SetComment(Comment { object, column, text }))
     }
 
-    pub(crate) fn give_to(
+    pub(super) fn give_to(
         &mut self,
         owner: &RoleSpec,
         object: ObjectName,
@@ -188,7 +187,7 @@ impl Session {
         if !catalog.actor.is_member(owner) {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
         }
-        self.keep(Command::ChangeAccess { object, change: AccessChange::Own(owner) })
+        self.session.keep(Command::ChangeAccess { object, change: AccessChange::Own(owner) })
     }
 }
 

@@ -26,19 +26,18 @@ use super::create_table::relation_name;
 use super::definitions::name_of;
 use super::objects::kind_of;
 use super::roles::own_sequences;
-use super::{done, named_column, no_constraint};
+use super::{DdlExecutor, done, named_column, no_constraint};
 use crate::dml::table_keys::referring;
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
-impl Session {
-    pub(crate) async fn alter_table(
+impl DdlExecutor<'_> {
+    pub(super) async fn alter_table(
         &mut self,
         change: &TableChange,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(change.tag)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(change.tag)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         check_rename_schema(change, &catalog)?;
         if let Some(aggregate) = catalog.aggregate(&change.table) {
             Box::pin(self.change_aggregate(&aggregate, &change.actions, &catalog, cancel)).await?;
@@ -53,8 +52,8 @@ impl Session {
             catalog.check_not_materialized(&before)?;
         }
         let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
-        self.lock_definition(&before, mode, &catalog, cancel).await?;
-        self.lock_table(before.id, None, cancel).await?;
+        self.session.lock_definition(&before, mode, &catalog, cancel).await?;
+        self.session.lock_table(before.id, None, cancel).await?;
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
         actions.sort_by_key(|action| pass(action));
         let (drops, rest) = actions.split_at(actions.partition_point(|action| pass(action) == 0));
@@ -63,11 +62,11 @@ impl Session {
         for action in &rest[types.len()..] {
             Box::pin(self.change_one(before.id, action, cancel)).await?;
         }
-        let (after, _) = self.definition(before.id).await?;
+        let (after, _) = self.session.definition(before.id).await?;
         // A statement by itself needs no claim to add or rename a column, since nothing is written before its commit.
-        let is_used_later = !self.is_alone() && after.schema.columns != before.schema.columns;
+        let is_used_later = !self.session.is_alone() && after.schema.columns != before.schema.columns;
         if is_used_later || before.schema.is_narrowed_by(&after.schema) {
-            self.store_columns(before.id, cancel).await?;
+            self.session.store_columns(before.id, cancel).await?;
         }
         Ok(done(change.tag))
     }
@@ -75,7 +74,7 @@ impl Session {
     /// ALTER TABLE also renames views and sequences, and gives them to other roles.
     async fn change_other(&mut self, change: &TableChange, catalog: &StatementCatalog) -> Result<(), SqlError> {
         let Some(object) = catalog.object(&change.table) else {
-            return self.skip_if(change.if_exists, change.table.not_found());
+            return self.session.skip_if(change.if_exists, change.table.not_found());
         };
         catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
         let change = match change.actions.as_slice() {
@@ -87,18 +86,18 @@ impl Session {
         self.change_object(&object, &change, catalog).await
     }
 
-    pub(crate) async fn change_one(
+    pub(super) async fn change_one(
         &mut self,
         id: TableId,
         action: &TableAction,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
+        let (table, catalog) = self.session.definition(id).await?;
         match action {
             TableAction::AddColumn(new) => Box::pin(self.add_column(table, new, &catalog, cancel)).await,
             TableAction::DropColumn { name, if_exists, cascade } => match named_column(&table, name) {
                 Ok(_) => self.drop_column(id, name, *cascade, cancel).await,
-                Err(missing) => self.skip_if(*if_exists, missing),
+                Err(missing) => self.session.skip_if(*if_exists, missing),
             },
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog).await,
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
@@ -122,11 +121,13 @@ impl Session {
                 let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
                 self.move_table(&table, Table { namespace, ..table.clone() }, &catalog).await
             }
-            TableAction::RenameConstraint { from, to } => self.keep_table(with_constraint_renamed(table, from, to)?),
+            TableAction::RenameConstraint { from, to } => {
+                self.session.keep_table(with_constraint_renamed(table, from, to)?)
+            }
             TableAction::Own { owner } => {
                 self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog)?;
                 let sequences = own_sequences(id, self.role_of(owner, &catalog)?, &catalog);
-                sequences.into_iter().try_for_each(|command| self.keep(command))
+                sequences.into_iter().try_for_each(|command| self.session.keep(command))
             }
             TableAction::AddConstraint(constraint) => self.add_written_constraint(id, constraint, cancel).await,
             TableAction::ValidateConstraint { name } => {
@@ -135,7 +136,7 @@ impl Session {
             }
             TableAction::AddIndex { index, if_not_exists } => {
                 match self.add_written_constraint(id, index, cancel).await {
-                    Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),
+                    Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.session.skip_if(*if_not_exists, taken),
                     added => added,
                 }
             }
@@ -145,14 +146,14 @@ impl Session {
                 self.remove_constraint(id, name, *cascade).await
             }
             TableAction::DropConstraint { name, if_exists, .. } => {
-                self.skip_if(*if_exists, no_constraint(name, &table.name))
+                self.session.skip_if(*if_exists, no_constraint(name, &table.name))
             }
         }
     }
 
     /// Drops a constraint or an index, with the foreign keys that need it and the views that group by it.
-    pub(crate) async fn remove_constraint(&mut self, id: TableId, name: &str, cascade: bool) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
+    pub(super) async fn remove_constraint(&mut self, id: TableId, name: &str, cascade: bool) -> Result<(), SqlError> {
+        let (table, catalog) = self.session.definition(id).await?;
         for (other, constraint) in referring(&catalog, id) {
             let serves = |key: &Constraint| {
                 key.name != name && constraint.foreign().is_some_and(|of| key.is_key_of(&of.columns))
@@ -166,7 +167,7 @@ impl Session {
         let is_primary = table.primary_key().is_some_and(|key| key.name == name);
         let readers = if is_primary { self.readers(&name_of(&table), &catalog) } else { Vec::new() };
         self.forget_constraint(id, name).await?;
-        let (what, cancel) = (format!("constraint {name} on table {}", table.name), self.code.cancel());
+        let (what, cancel) = (format!("constraint {name} on table {}", table.name), self.session.code.cancel());
         self.remove_views(self.broken(readers), &what, cascade, &cancel).await
     }
 
@@ -183,9 +184,9 @@ impl Session {
         self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
         unqualify_columns(&mut moved);
         rename_whole_row(&mut moved, &table.name)?;
-        self.keep_table(moved.clone())?;
+        self.session.keep_table(moved.clone())?;
         self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
-        self.follow_type((&table.namespace, &table.name), &path(&moved), &self.current_catalog()).await?;
+        self.follow_type((&table.namespace, &table.name), &path(&moved), &self.session.current_catalog()).await?;
         for object in catalog.objects() {
             if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {
                 self.move_object(&object, &moved.namespace, &object.name, catalog).await?;
@@ -200,22 +201,22 @@ impl Session {
         written: &WrittenConstraint,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (table, catalog) = self.definition(id).await?;
-        let spec = DefinitionPrinter::new(&self.planning(&catalog), &catalog).constraint(written, &table)?;
+        let (table, catalog) = self.session.definition(id).await?;
+        let spec = DefinitionPrinter::new(&self.session.planning(&catalog), &catalog).constraint(written, &table)?;
         Box::pin(self.add_constraint(id, &spec, cancel)).await
     }
 
-    pub(crate) async fn add_constraint(
+    pub(super) async fn add_constraint(
         &mut self,
         id: TableId,
         spec: &ConstraintSpec,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (mut table, catalog) = self.definition(id).await?;
+        let (mut table, catalog) = self.session.definition(id).await?;
         add_constraints(&mut table, std::slice::from_ref(spec), &catalog)?;
         self.check_expressions(&table, &catalog)?;
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
-        constraint.oid = self.allocate_oids(1).await?;
+        constraint.oid = self.session.allocate_oids(1).await?;
         let is_primary = constraint.key().is_some_and(|key| key.is_primary);
         self.add_proved(id, constraint, cancel).await?;
         if is_primary {
@@ -227,15 +228,15 @@ impl Session {
     }
 
     /// Adds a constraint that the existing rows must satisfy.
-    pub(crate) async fn add_proved(
+    pub(super) async fn add_proved(
         &mut self,
         id: TableId,
         constraint: Constraint,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (mut table, _) = self.definition(id).await?;
+        let (mut table, _) = self.session.definition(id).await?;
         table.constraints.push(constraint.clone());
-        self.keep_table(table.clone())?;
+        self.session.keep_table(table.clone())?;
         Box::pin(self.prove(&table, &constraint, cancel)).await
     }
 }

@@ -16,26 +16,25 @@ use tokio_util::sync::CancellationToken;
 
 use super::constraints::find_index;
 use super::objects::{no_object, owned_object};
-use super::{done, named_column, no_column, no_constraint};
-use crate::session::Session;
+use super::{DdlExecutor, done, named_column, no_column, no_constraint};
 
-impl Session {
-    pub(crate) async fn comment(
+impl DdlExecutor<'_> {
+    pub(super) async fn comment(
         &mut self,
         on: &Commented,
         text: &str,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("COMMENT")?;
-        let (object, column) = match commented(on, &self.catalog_now(cancel).await?) {
+        self.session.check_may_write("COMMENT")?;
+        let (object, column) = match commented(on, &self.session.catalog_now(cancel).await?) {
             // A dump may be restored into a database of another name.
             Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => {
-                self.notice("WARNING", INVALID_CATALOG_NAME, missing.message);
+                self.session.notice("WARNING", INVALID_CATALOG_NAME, missing.message);
                 return Ok(done("COMMENT"));
             }
             found => found?,
         };
-        self.keep(Command::SetComment(Comment { object, column, text: text.to_owned() }))?;
+        self.session.keep(Command::SetComment(Comment { object, column, text: text.to_owned() }))?;
         Ok(done("COMMENT"))
     }
 }

@@ -21,10 +21,10 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, TOO_MANY_COLUMNS, UNDEFINED_COLUMN};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::create_table::defined;
 use super::definitions::height;
 use super::domains::{casts_to, texts_of, used_by, views_casting};
-use crate::session::Session;
 
 /// Most fields of a value, with those of the composite types within it. Each statement resolves them all, and their
 /// number could double with each level.
@@ -35,15 +35,15 @@ pub(crate) fn new_attributes(attributes: &CreateTable, catalog: &StatementCatalo
     check_size(&attributes, catalog).map(|()| attributes)
 }
 
-impl Session {
-    pub(crate) async fn alter_attributes(
+impl DdlExecutor<'_> {
+    pub(super) async fn alter_attributes(
         &mut self,
         object: &Object,
         actions: &[TableAction],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         for action in actions {
-            let catalog = self.describing_catalog(false).await?;
+            let catalog = self.session.describing_catalog(false).await?;
             let now = catalog.objects().into_iter().find(|of| of.oid == object.oid).map(Arc::unwrap_or_clone);
             Box::pin(self.alter_attribute(now.as_ref().unwrap_or(object), action, &catalog, cancel)).await?;
         }
@@ -73,13 +73,13 @@ impl Session {
             }
             TableAction::DropColumn { name, if_exists, cascade } => {
                 let place = match place_of(object, name) {
-                    Err(missing) => return self.skip_if(*if_exists, missing),
+                    Err(missing) => return self.session.skip_if(*if_exists, missing),
                     Ok(place) => place,
                 };
                 check_unused(object, catalog, |_, _| true)?;
                 check_unbuilt(object, catalog)?;
                 let column = attributes.remove(place).id;
-                self.keep(Command::SetComment(Comment { object: object.oid, column, text: String::new() }))?;
+                self.session.keep(Command::SetComment(Comment { object: object.oid, column, text: String::new() }))?;
                 cascades = *cascade;
             }
             TableAction::SetType(new) => {
@@ -121,7 +121,7 @@ impl Session {
         // A view can only be bound once the views below it have their new texts.
         views.sort_by_key(|(height, ..)| *height);
         for (_, of, mut view) in views {
-            let after = self.describing_catalog(false).await?;
+            let after = self.session.describing_catalog(false).await?;
             if after.overlay.dropped_objects.contains(&of.oid) || self.bound_view(&view.query, &after).is_some() {
                 continue;
             }
@@ -135,14 +135,14 @@ impl Session {
                 }
             }
         }
-        let after = self.describing_catalog(false).await?;
+        let after = self.session.describing_catalog(false).await?;
         for stored in before.tables() {
             if self.check_expressions(&stored, &after).is_err() && self.check_expressions(&stored, before).is_ok() {
-                let (mut table, _) = self.definition(stored.id).await?;
+                let (mut table, _) = self.session.definition(stored.id).await?;
                 all_texts(&mut table).for_each(|text| *text = follow(text));
                 self.check_expressions(&table, &after)
                     .map_err(|_| named_by(object, &format!("table {}", table.name)))?;
-                self.keep_table(table)?;
+                self.session.keep_table(table)?;
             }
         }
         for mut domain in before
@@ -159,7 +159,7 @@ impl Session {
     }
 
     /// Drops the attributes that have a type, or refuses. The types among `dropped` go anyway.
-    pub(crate) async fn detach_attributes(
+    pub(super) async fn detach_attributes(
         &mut self,
         object: &Object,
         dropped: &[Arc<Object>],
@@ -167,7 +167,7 @@ impl Session {
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        for other in self.describing_catalog(false).await?.objects() {
+        for other in self.session.describing_catalog(false).await?.objects() {
             let ObjectKind::Composite(attributes) = &other.kind else { continue };
             for attribute in attributes
                 .iter()
@@ -182,7 +182,7 @@ impl Session {
     }
 
     /// Makes all views, routines, domains and tables that name a type, or a relation as a type, name it as `to`.
-    pub(crate) async fn follow_type(
+    pub(super) async fn follow_type(
         &mut self,
         (namespace, own): (&str, &str),
         to: &str,
@@ -200,9 +200,9 @@ impl Session {
         }
         for stored in catalog.tables() {
             if all_texts(&mut Table::clone(&stored)).any(|text| follow(text) != *text) {
-                let (mut table, _) = self.definition(stored.id).await?;
+                let (mut table, _) = self.session.definition(stored.id).await?;
                 all_texts(&mut table).for_each(|text| *text = follow(text));
-                self.keep_table(table)?;
+                self.session.keep_table(table)?;
             }
         }
         self.rename_type_in_routines(&qualified(namespace, own), to)

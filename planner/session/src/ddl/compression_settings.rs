@@ -18,45 +18,49 @@ use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::hypertable::interval_of;
-use super::{done, named_column};
-use crate::session::Session;
+use super::{DdlExecutor, done, named_column};
 use crate::stream::cancellable;
 
 /// The method of the indexes that `sparse_index` stands for.
 const SPARSE_METHOD: &str = "bloom";
 
-impl Session {
-    pub(crate) async fn set_compression(
+impl DdlExecutor<'_> {
+    pub(super) async fn set_compression(
         &mut self,
         alter: &AlterCompression,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("ALTER TABLE")?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write("ALTER TABLE")?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let Some(table) = catalog.resolve(&alter.table) else {
             let missing = alter.table.not_found();
             if !alter.if_exists {
                 return Err(missing);
             }
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", missing.message));
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", missing.message));
             return Ok(done("ALTER TABLE"));
         };
 
         catalog.check_table_owner(&table)?;
         // The command repeats the options that stay, so it would undo a concurrent change of them.
-        self.lock_definition(&table, LockMode::ShareUpdateExclusive, &catalog, cancel).await?;
-        let (options, table) = (&alter.options, self.current_catalog().target(&alter.table)?);
+        self.session.lock_definition(&table, LockMode::ShareUpdateExclusive, &catalog, cancel).await?;
+        let (options, table) = (&alter.options, self.session.current_catalog().target(&alter.table)?);
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"timescaledb\""));
         };
         if options.is_direct == Some(true) {
             let message = "direct_compress has no effect: rows are always written as encoded columns";
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         if let Some(interval) = options.chunk_interval {
             let change = DimensionChange::ChunkInterval(interval_of(interval, &time_column(&table)?.sql_type)?);
             let (namespace, table) = (table.namespace.clone(), table.name.clone());
-            self.keep(Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed: vec![] }))?;
+            self.session.keep(Command::ChangeDimensions(ChangeDimensions {
+                namespace,
+                table,
+                change,
+                sealed: vec![],
+            }))?;
         }
         if options.is_about_compression() && (hypertable.compression.is_some() || !options.is_reset) {
             self.change_compression(options.change()?, &table, hypertable, &catalog, cancel).await?;
@@ -91,15 +95,17 @@ impl Session {
                 }
                 let (message, hint) =
                     ("compressed chunks keep their order", "Use compress_chunk(chunk, recompress => true).");
-                self.environment().tell("NOTICE", message.to_owned(), Some(hint));
+                self.session.environment().tell("NOTICE", message.to_owned(), Some(hint));
             }
         }
         if let Some(id) = catalog.default_policy_of(table.id).filter(|_| compression.is_none()) {
-            self.open_mut()?.deferred().push(Command::DropJob { id });
+            self.session.open_mut()?.deferred().push(Command::DropJob { id });
         }
         let command = SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change };
         let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
-        self.open_mut()?.alter_at_commit(Command::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));
+        self.session
+            .open_mut()?
+            .alter_at_commit(Command::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));
         Ok(())
     }
 
@@ -112,8 +118,8 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         names.iter().try_for_each(|name| named_column(table, name).map(drop))?;
-        self.lock_definition(table, LockMode::ShareRowExclusive, catalog, cancel).await?;
-        let (table, _) = self.definition(table.id).await?;
+        self.session.lock_definition(table, LockMode::ShareRowExclusive, catalog, cancel).await?;
+        let (table, _) = self.session.definition(table.id).await?;
         for column in &table.schema.columns {
             let index = table.constraints.iter().find(|of| of.column_indexed_by(SPARSE_METHOD) == Some(column.id));
             match (index, names.contains(&column.name)) {

@@ -20,12 +20,11 @@ use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OB
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::alter::check_materialization_kept;
-use super::done;
 use super::materialized::plain_materialized;
-use crate::session::Session;
+use super::{DdlExecutor, done};
 
-impl Session {
-    pub(crate) async fn continuous(
+impl DdlExecutor<'_> {
+    pub(super) async fn continuous(
         &mut self,
         statement: &ContinuousStatement,
         cancel: &CancellationToken,
@@ -36,8 +35,8 @@ impl Session {
             ContinuousStatement::Drop { .. } => "DROP MATERIALIZED VIEW",
             ContinuousStatement::Refresh(_) => "CALL",
         };
-        self.check_may_write(tag)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(tag)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         match statement {
             ContinuousStatement::Create(new) => Box::pin(self.create_aggregate(new, &catalog, cancel)).await?,
             ContinuousStatement::Refresh(refresh) => Box::pin(self.refresh(*refresh, cancel)).await?,
@@ -87,11 +86,11 @@ impl Session {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a materialized view", name.name)));
         }
         let missing = SqlError::new(UNDEFINED_TABLE, format!("materialized view \"{}\" does not exist", name.name));
-        self.skip_if(if_exists, missing).map(|()| None)
+        self.session.skip_if(if_exists, missing).map(|()| None)
     }
 
-    pub(crate) fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
-        if self.is_in_block() {
+    pub(super) fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
+        if self.session.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block")));
         }
         Ok(())

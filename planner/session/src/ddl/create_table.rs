@@ -29,18 +29,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::alter_column::check_column_name;
 use super::constraints::add_constraints;
-use super::done;
+use super::{DdlExecutor, done};
 use crate::dml::table_writer::TableWriter;
 use crate::query::columns::modifier_of;
-use crate::session::Session;
 
-impl Session {
-    pub(crate) async fn create_table(
+impl DdlExecutor<'_> {
+    pub(super) async fn create_table(
         &mut self,
         create: &CreateTable,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
+        let is_all = self.session.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
         if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
             Box::pin(self.apply_options(&create.options, &name, cancel)).await?;
         }
@@ -48,16 +47,16 @@ impl Session {
     }
 
     /// Creates a table with the columns of a query, and inserts the query's rows.
-    pub(crate) async fn create_table_as(
+    pub(super) async fn create_table_as(
         &mut self,
         create: &CreateTableAs,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         // The query keeps this catalog, in which the new table shadows no name.
-        let catalog = self.catalog_now(cancel).await?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let columns = columns_for(
-            self.planning(&catalog).with_parameters(parameters).query(&create.query)?.columns,
+            self.session.planning(&catalog).with_parameters(parameters).query(&create.query)?.columns,
             &create.columns,
         )?;
         let table = CreateTable {
@@ -70,12 +69,12 @@ impl Session {
         let Some(table) = self.new_table(&table, false, cancel).await?.filter(|_| create.has_rows) else {
             return Ok(done("CREATE TABLE AS"));
         };
-        self.check_may_write("INSERT")?;
-        let (snapshot, with_table) = self.snapshot_to_write(&table, cancel).await?;
+        self.session.check_may_write("INSERT")?;
+        let (snapshot, with_table) = self.session.snapshot_to_write(&table, cancel).await?;
         let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
-        self.check_unclaimed(&writer.snapshot.view)?;
-        self.dml().fill_table(&mut writer, &Query::of_tree(create.query.clone()), parameters).await?;
-        Ok(Outcome::Done { tag: format!("SELECT {}", self.dml().finish(writer).await?) })
+        self.session.check_unclaimed(&writer.snapshot.view)?;
+        self.session.dml().fill_table(&mut writer, &Query::of_tree(create.query.clone()), parameters).await?;
+        Ok(Outcome::Done { tag: format!("SELECT {}", self.session.dml().finish(writer).await?) })
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.
@@ -85,17 +84,17 @@ impl Session {
         is_all: bool,
         cancel: &CancellationToken,
     ) -> Result<Option<Name>, SqlError> {
-        self.check_may_write("CREATE TABLE")?;
-        let catalog = self.catalog_for_new(&create.table, cancel).await?;
+        self.session.check_may_write("CREATE TABLE")?;
+        let catalog = self.session.catalog_for_new(&create.table, cancel).await?;
         let namespace = catalog.namespace_for_new(&create.table)?;
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
-            return self.skip_if(create.if_not_exists, taken).map(|()| None);
+            return self.session.skip_if(create.if_not_exists, taken).map(|()| None);
         }
         let (table, sequences) = self.whole_definition(create, namespace, &catalog)?;
         let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
             match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {
-                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(create.if_not_exists, taken)?,
+                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.session.skip_if(create.if_not_exists, taken)?,
                 proposed => drop(proposed?),
             }
             return Ok(Some(name));
@@ -106,7 +105,7 @@ impl Session {
             self.hold_referenced(other, cancel).await?;
         }
         let id = self.create_private(table, &catalog).await?;
-        self.note_on_commit(id, create.on_commit);
+        self.session.note_on_commit(id, create.on_commit);
         for sequence in sequences {
             self.keep_new_object(owned_by(sequence, id), &catalog).await?;
         }
@@ -121,7 +120,7 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<(Table, Vec<Object>), SqlError> {
         let (mut table, sequences, copied) = defined(create, namespace, catalog)?;
-        let planning = self.planning(catalog);
+        let planning = self.session.planning(catalog);
         let printer = DefinitionPrinter::new(&planning, catalog);
         for (column, value) in &create.values {
             printer.set_value(&mut table, column, value)?;
@@ -133,12 +132,12 @@ impl Session {
         Ok((table, sequences))
     }
 
-    pub(crate) async fn create_private(
+    pub(super) async fn create_private(
         &mut self,
         mut table: Table,
         catalog: &StatementCatalog,
     ) -> Result<TableId, SqlError> {
-        let namespace = private_namespace(self.workspace().await?);
+        let namespace = private_namespace(self.session.workspace().await?);
         let name = free_name(&table.name, |name| catalog.view.table_by_name(&namespace, name).is_none());
         let create = CreateTableCommand {
             namespace: namespace.clone(),
@@ -146,12 +145,13 @@ impl Session {
             columns: table.schema.columns.clone(),
             ..CreateTableCommand::default()
         };
-        let (_, view) = self.propose_private(Command::CreateTable(create)).await?;
+        let (_, view) = self.session.propose_private(Command::CreateTable(create)).await?;
         let stored = view
             .table_by_name(&namespace, &name)
             .ok_or_else(|| Refusal::Aborted("its workspace was closed".to_owned()))?;
         (table.id, table.group, table.created) = (stored.id, stored.group, stored.created);
-        let first = if table.constraints.is_empty() { 0 } else { self.allocate_oids(table.constraints.len()).await? };
+        let first =
+            if table.constraints.is_empty() { 0 } else { self.session.allocate_oids(table.constraints.len()).await? };
         for (oid, constraint) in (first..).zip(&mut table.constraints) {
             constraint.oid = oid;
             if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
@@ -161,9 +161,9 @@ impl Session {
             }
         }
         let access = Self::ownership(catalog, &relation_name(&table.namespace, &table.name), ObjectClass::Relation);
-        self.open_mut()?.overlay_mut().created.push(stored.id);
-        self.keep_table(table)?;
-        access.into_iter().try_for_each(|command| self.keep(command))?;
+        self.session.open_mut()?.overlay_mut().created.push(stored.id);
+        self.session.keep_table(table)?;
+        access.into_iter().try_for_each(|command| self.session.keep(command))?;
         Ok(stored.id)
     }
 }
@@ -278,7 +278,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
 
 fn commands_of(table: Table, sequences: Vec<Object>, catalog: &StatementCatalog) -> Vec<Command> {
     let Table { namespace, name, schema, constraints, generated, .. } = table;
-    let mut access = Session::ownership(catalog, &relation_name(&namespace, &name), ObjectClass::Relation);
+    let mut access = DdlExecutor::ownership(catalog, &relation_name(&namespace, &name), ObjectClass::Relation);
     let mut commands = vec![Command::CreateTable(CreateTableCommand {
         namespace,
         name,
@@ -288,7 +288,7 @@ fn commands_of(table: Table, sequences: Vec<Object>, catalog: &StatementCatalog)
         generated,
     })];
     for sequence in sequences {
-        access.extend(Session::ownership(
+        access.extend(DdlExecutor::ownership(
             catalog,
             &relation_name(&sequence.namespace, &sequence.name),
             ObjectClass::Sequence,

@@ -21,9 +21,8 @@ use meridian_proto::{CommandId, DatabaseId, RoleId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::done;
 use super::roles::{TRIES_MAX, refused};
-use crate::session::Session;
+use super::{DdlExecutor, done};
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::check;
 
@@ -31,26 +30,26 @@ use crate::stream::check;
 const LEAVE_WAIT: Duration = Duration::from_secs(5);
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-impl Session {
-    pub(crate) async fn change_databases(
+impl DdlExecutor<'_> {
+    pub(super) async fn change_databases(
         &mut self,
         statement: &DatabaseStatement,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let (name, tag) = (statement.name.as_str(), statement.tag());
-        self.check_may_write(tag)?;
+        self.session.check_may_write(tag)?;
         if matches!(statement.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) {
             self.check_outside_block(tag)?;
-            if self.code.is_nested() {
+            if self.session.code.is_nested() {
                 return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{tag} cannot be executed from a function")));
             }
         }
-        let catalog = self.describing_catalog(true).await?;
+        let catalog = self.session.describing_catalog(true).await?;
         match &statement.action {
             DatabaseAction::Create(options) => self.create_database(name, options, &catalog, cancel).await?,
             DatabaseAction::Alter(options) => {
                 let id = owned_database(name, &catalog)?.id;
-                if options.allows_connections == Some(false) && id == self.database_id() {
+                if options.allows_connections == Some(false) && id == self.session.database_id() {
                     return Err(SqlError::new(
                         INVALID_PARAMETER_VALUE,
                         "cannot disallow connections for current database",
@@ -60,7 +59,9 @@ impl Session {
             }
             DatabaseAction::Rename(to) => self.rename_database(name, to, &catalog, cancel).await?,
             DatabaseAction::Drop { if_exists, is_forced } => match owned_database(name, &catalog) {
-                Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => self.skip_if(*if_exists, missing)?,
+                Err(missing) if missing.sqlstate == INVALID_CATALOG_NAME => {
+                    self.session.skip_if(*if_exists, missing)?
+                }
                 database => self.drop_database(&*database?, *is_forced, &catalog, cancel).await?,
             },
         }
@@ -85,9 +86,9 @@ impl Session {
         self.wait_until_alone(&template, false, catalog, cancel).await?;
         if let Some(locale) = options.collations.iter().find(|locale| !orders_by_bytes(locale)) {
             let message = format!("texts are ordered by their bytes, as with locale \"C\", and not by \"{locale}\"");
-            self.notice("WARNING", WARNING, message);
+            self.session.notice("WARNING", WARNING, message);
         }
-        let workspace = self.gateway.transactions.open_workspace(self.gateway.node).await?;
+        let workspace = self.session.gateway.transactions.open_workspace(self.session.gateway.node).await?;
         let mut database = Database { builder: Some(workspace.oid()), ..Database::new(DatabaseId::default(), name) };
         set_options(&mut database, options);
         let built = self.build_database(database, owner, template.id, cancel).await;
@@ -103,11 +104,11 @@ impl Session {
         template: DatabaseId,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (ts, version, view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
+        let (ts, version, view) = self.session.gateway.transactions.snapshot(meta_deadline()).await?;
         let (view, command) = (view.of_database(template), CommandId(0));
         let snapshot = StatementSnapshot { ts, version, view, command, unseen: command };
         let create = Command::CreateDatabase { database: Box::new(database), owner, template };
-        let (Reply::Oid(oid), view) = self.propose_private(create).await? else {
+        let (Reply::Oid(oid), view) = self.session.propose_private(create).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID"));
         };
         self.copy_rows(&snapshot, &view.of_database(DatabaseId(oid)), cancel).await?;
@@ -124,7 +125,7 @@ impl Session {
         let database = owned_database(name, catalog)?;
         check_creates(catalog, "rename database")?;
         check_free(to, catalog)?;
-        if database.id == self.database_id() {
+        if database.id == self.session.database_id() {
             return Err(SqlError::unsupported("current database cannot be renamed"));
         }
         self.wait_until_alone(&database, false, catalog, cancel).await?;
@@ -141,7 +142,7 @@ impl Session {
         if database.is_template {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot drop a template database"));
         }
-        if database.id == self.database_id() {
+        if database.id == self.session.database_id() {
             return Err(SqlError::new(OBJECT_IN_USE, "cannot drop the currently open database"));
         }
         self.wait_until_alone(database, is_forced, catalog, cancel).await?;
@@ -165,7 +166,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let mut tries = 0;
         loop {
-            let view = self.describing_catalog(true).await?.view;
+            let view = self.session.describing_catalog(true).await?.view;
             let dropped = || SqlError::new(INVALID_CATALOG_NAME, "the database was dropped");
             let mut database = Database::clone(view.database(id).ok_or_else(dropped)?);
             change(&mut database);
@@ -184,11 +185,11 @@ impl Session {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let peers = Peers { cluster: self.gateway.cluster.clone(), node: self.gateway.node };
+        let peers = Peers { cluster: self.session.gateway.cluster.clone(), node: self.session.gateway.node };
         let deadline = Instant::now() + LEAVE_WAIT;
         loop {
             let mut others = peers.sessions().await?;
-            others.retain(|session| session.database == database.id.wire() && session.pid != self.pid);
+            others.retain(|session| session.database == database.id.wire() && session.pid != self.session.pid);
             if others.is_empty() {
                 return Ok(());
             }

@@ -9,12 +9,12 @@ use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind}
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 
+use super::DdlExecutor;
 use super::constraints::{add_constraints, has_index, ids};
-use crate::session::Session;
 
-impl Session {
+impl DdlExecutor<'_> {
     /// The indexes on `(time DESC)` and `(space key, time DESC)`, except where the table has one on the same columns.
-    pub(crate) async fn default_indexes(
+    pub(super) async fn default_indexes(
         &mut self,
         call: &HypertableCall,
         table: &Table,
@@ -33,8 +33,8 @@ impl Session {
         }
         let mut indexes = indexed.constraints.split_off(table.constraints.len());
         // The catalog would assign OIDs at the commit, but the transaction's next statements need them.
-        if self.transaction.is_some() && !indexes.is_empty() {
-            let first = self.allocate_oids(indexes.len()).await?;
+        if self.session.transaction.is_some() && !indexes.is_empty() {
+            let first = self.session.allocate_oids(indexes.len()).await?;
             indexes.iter_mut().zip(first..).for_each(|(index, oid)| index.oid = oid);
         }
         Ok(indexes)

@@ -21,8 +21,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
 
+use super::DdlExecutor;
 use super::dependents::{is_relation, views_of};
-use crate::session::Session;
 
 /// A view with its bound query.
 pub(crate) struct Reader {
@@ -31,9 +31,9 @@ pub(crate) struct Reader {
     query: Query,
 }
 
-impl Session {
+impl DdlExecutor<'_> {
     /// The text of a view with `to` in the literals that name a relation, as that of `nextval('s')` does.
-    pub(crate) fn with_constants_redirected(
+    pub(super) fn with_constants_redirected(
         &self,
         text: &str,
         catalog: &StatementCatalog,
@@ -49,24 +49,25 @@ impl Session {
     }
 
     /// `None` if the text of a view is not valid in this catalog.
-    pub(crate) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<Query> {
+    pub(super) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<Query> {
         let tree = parse_query_text(text).ok()?;
-        uninterrupted(|| self.planning(&within_view(catalog)).bind(&tree).ok())
+        uninterrupted(|| self.session.planning(&within_view(catalog)).bind(&tree).ok())
     }
 
     /// Rejects a CHECK OPTION or a FOR UPDATE that could have no effect.
-    pub(crate) fn check_view_clauses(&self, view: &View, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    pub(super) fn check_view_clauses(&self, view: &View, catalog: &StatementCatalog) -> Result<(), SqlError> {
         let Some(query) = self.bound_view(&view.query, catalog) else { return Ok(()) };
         if query.locks_rows {
             let statement = WriteStatement::of_query(&*parse_query_text(&view.query)?);
-            self.planning(&StatementCatalog { is_in_view: false, ..within_view(catalog) })
+            self.session
+                .planning(&StatementCatalog { is_in_view: false, ..within_view(catalog) })
                 .bind_statement(&statement.tree)?;
         }
         if has_check_option(&view.options) { check_takes_check_option(&query) } else { Ok(()) }
     }
 
     /// The views that name a column.
-    pub(crate) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+    pub(super) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
         let column = (name_of(table), column.to_owned());
         let readers = self.readers(&column.0, catalog).into_iter();
         readers.filter(|reader| used_columns(&reader.query).contains(&column)).map(|reader| reader.object).collect()
@@ -74,7 +75,7 @@ impl Session {
 
     /// Keeps a table with a column that is new, renamed or dropped. `from` and `to` are the column's names, and
     /// `catalog` has the table as it was.
-    pub(crate) async fn keep_columns(
+    pub(super) async fn keep_columns(
         &mut self,
         table: Table,
         (from, to): (Option<&str>, Option<&str>),
@@ -94,12 +95,12 @@ impl Session {
             return Err(SqlError::unsupported(message).with_hint("Write the row as ROW(...) in the view."));
         }
         let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
-        self.keep_table(table)?;
+        self.session.keep_table(table)?;
         self.keep_meanings(readers, &name, &columns, naming).await
     }
 
     /// Gives a new text to each view whose text means something else now that a relation has these columns.
-    pub(crate) async fn keep_meanings(
+    pub(super) async fn keep_meanings(
         &mut self,
         mut readers: Vec<Reader>,
         relation: &Name,
@@ -109,8 +110,8 @@ impl Session {
         // A view can only be bound once the views below it have their new texts.
         readers.sort_by_cached_key(|reader| height(&reader.query));
         for reader in readers {
-            let after = within_view(&self.describing_catalog(false).await?);
-            let planning = self.planning(&after);
+            let after = within_view(&self.session.describing_catalog(false).await?);
+            let planning = self.session.planning(&after);
             if uninterrupted(|| planning.means(&reader.view.query, &reader.query, naming)) {
                 continue;
             }
@@ -121,13 +122,13 @@ impl Session {
                 return Err(SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards."));
             }
             let kind = ObjectKind::View(View { query, ..reader.view });
-            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&reader.object) }))?;
+            self.session.keep(Command::AlterObject(Object { kind, ..Object::clone(&reader.object) }))?;
         }
         Ok(())
     }
 
     /// The views of a relation or of its row type, without those that cannot be read anyway.
-    pub(crate) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
+    pub(super) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
         let reader = |object: Arc<Object>| {
             let ObjectKind::View(view) = object.kind.clone() else { return None };
             Some(Reader { object, query: self.bound_view(&view.query, catalog)?, view })
@@ -152,8 +153,8 @@ impl Session {
     }
 
     /// The views that could be read before, and cannot be any more.
-    pub(crate) fn broken(&self, readers: Vec<Reader>) -> Vec<Arc<Object>> {
-        let catalog = self.current_catalog();
+    pub(super) fn broken(&self, readers: Vec<Reader>) -> Vec<Arc<Object>> {
+        let catalog = self.session.current_catalog();
         let is_broken = |reader: &Reader| self.bound_view(&reader.view.query, &catalog).is_none();
         readers.into_iter().filter(is_broken).map(|reader| reader.object).collect()
     }

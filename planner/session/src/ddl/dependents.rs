@@ -16,21 +16,21 @@ use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEF
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::objects::kind_of;
 use crate::dml::table_keys::referring;
-use crate::session::Session;
 use crate::transaction::pending_ddl::{path, sequence_owner};
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(crate) async fn remove_tables(
         &mut self,
         tables: &[Arc<Table>],
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.lock_for_drop(tables, cancel).await?;
+        self.session.lock_for_drop(tables, cancel).await?;
         for table in tables {
-            let (catalog, what) = (self.describing_catalog(false).await?, format!("table {}", table.name));
+            let (catalog, what) = (self.session.describing_catalog(false).await?, format!("table {}", table.name));
             // A materialized view may have gone with an earlier table.
             if catalog.overlay.dropped.contains(&table.id) {
                 continue;
@@ -51,7 +51,7 @@ impl Session {
                     )?;
                 }
                 if other.id != table.id {
-                    self.lock_definition(&other, LockMode::AccessExclusive, &catalog, cancel).await?;
+                    self.session.lock_definition(&other, LockMode::AccessExclusive, &catalog, cancel).await?;
                     self.forget_constraint(other.id, &constraint.name).await?;
                 }
             }
@@ -67,7 +67,7 @@ impl Session {
                     Box::pin(self.detach_relation((&owned.namespace, &owned.name), &what, cascade, tables)).await?;
                 }
             }
-            self.keep(Command::DropTable {
+            self.session.keep(Command::DropTable {
                 namespace: table.namespace.clone(),
                 name: table.name.clone(),
                 if_exists: true,
@@ -76,7 +76,7 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn remove_views(
+    pub(super) async fn remove_views(
         &mut self,
         views: Vec<Arc<Object>>,
         of: &str,
@@ -84,7 +84,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         for view in &views {
-            let shown = match view.materialized().and_then(|of| self.current_catalog().table(of.table)) {
+            let shown = match view.materialized().and_then(|of| self.session.current_catalog().table(of.table)) {
                 Some(table) => format!("materialized view {}", table.name),
                 None => format!("view {}", view.name),
             };
@@ -101,7 +101,7 @@ impl Session {
     ) -> BoxFuture<'a, Result<(), SqlError>> {
         Box::pin(async move {
             for object in objects {
-                let catalog = self.describing_catalog(false).await?;
+                let catalog = self.session.describing_catalog(false).await?;
                 if catalog.overlay.dropped_objects.contains(&object.oid) {
                     continue;
                 }
@@ -115,7 +115,7 @@ impl Session {
                     ObjectKind::Routine(_) => self.detach_routine(object, &what, cascade, cancel).await?,
                     ObjectKind::Trigger(ref trigger) => {
                         if let Some(table) = catalog.table(trigger.table) {
-                            self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                            self.session.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
                         }
                     }
                     ObjectKind::View(_) => {
@@ -140,7 +140,7 @@ impl Session {
                     }
                     ObjectKind::Sequence(_) => Box::pin(self.detach_sequence(object, &what, cascade, cancel)).await?,
                 }
-                self.keep(Command::DropObject { oid: object.oid })?;
+                self.session.keep(Command::DropObject { oid: object.oid })?;
                 if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
                     self.remove_tables(&[table], cascade, cancel).await?;
                 }
@@ -150,7 +150,7 @@ impl Session {
     }
 
     pub(crate) async fn empty_schema(&mut self, namespace: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
-        let (tables, objects) = members(&self.catalog_now(cancel).await?, namespace);
+        let (tables, objects) = members(&self.session.catalog_now(cancel).await?, namespace);
         self.remove_tables(&tables, true, cancel).await?;
         self.remove_objects(&objects, true, cancel).await
     }
@@ -163,28 +163,28 @@ impl Session {
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let catalog = self.describing_catalog(false).await?;
+        let catalog = self.session.describing_catalog(false).await?;
         for table in catalog.tables() {
             for column in &table.schema.columns {
                 let user = format!("column {} of table {}", column.name, table.name);
                 if column.user_type() == Some(object.oid) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
-                    self.store_columns(table.id, cancel).await?;
+                    self.session.store_columns(table.id, cancel).await?;
                 }
             }
         }
         Ok(())
     }
 
-    pub(crate) async fn forget_constraint(&mut self, id: TableId, name: &str) -> Result<(), SqlError> {
-        let (mut table, _) = self.definition(id).await?;
+    pub(super) async fn forget_constraint(&mut self, id: TableId, name: &str) -> Result<(), SqlError> {
+        let (mut table, _) = self.session.definition(id).await?;
         table.constraints.retain(|constraint| constraint.name != name);
-        self.keep_table(table)
+        self.session.keep_table(table)
     }
 
     /// Makes views read and name a relation by its new name, which is `text`.
-    pub(crate) fn redirect_views(
+    pub(super) fn redirect_views(
         &mut self,
         catalog: &StatementCatalog,
         (namespace, name): (&str, &str),
@@ -198,7 +198,7 @@ impl Session {
             } else if query == view.query {
                 continue;
             }
-            self.keep(Command::AlterObject(Object {
+            self.session.keep(Command::AlterObject(Object {
                 kind: ObjectKind::View(View { query, ..view.clone() }),
                 ..Object::clone(&object)
             }))?;
@@ -206,7 +206,7 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) fn cascade_to(&mut self, cascade: bool, dropped: &str, dependent: &str) -> Result<(), SqlError> {
+    pub(super) fn cascade_to(&mut self, cascade: bool, dropped: &str, dependent: &str) -> Result<(), SqlError> {
         if !cascade {
             return Err(SqlError::new(
                 DEPENDENT_OBJECTS_STILL_EXIST,
@@ -215,7 +215,7 @@ impl Session {
             .with_detail(format!("{dependent} depends on {dropped}"))
             .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
         }
-        self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("drop cascades to {dependent}"));
+        self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("drop cascades to {dependent}"));
         Ok(())
     }
 }

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
+use meridian_planner_syntax::statements::alter_table::{TableAction, TableChange};
 use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use meridian_proto::sqlstate::{
@@ -17,22 +17,23 @@ use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, Refusal};
 use tokio_util::sync::CancellationToken;
 
-use super::hypertable::{Seals, check_range_type, interval_of};
-use super::named_column;
+use super::definitions::name_of;
+use super::hypertable::{check_range_type, interval_of};
+use super::{DdlExecutor, named_column};
 use crate::query::columns::{creation_row, single_row};
-use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::transaction::pending_ddl::path;
+use crate::transaction::seals::Seals;
 
-impl Session {
-    pub(crate) async fn change_space(
+impl DdlExecutor<'_> {
+    pub(super) async fn change_space(
         &mut self,
         call: &SpaceCall,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(call.function)?;
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        self.session.check_may_write(call.function)?;
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
@@ -43,7 +44,7 @@ impl Session {
             if !call.if_not_exists {
                 return Err(SqlError::new(DUPLICATE_DIMENSION, message));
             }
-            self.notice("NOTICE", DUPLICATE_DIMENSION, format!("{message}, skipping"));
+            self.session.notice("NOTICE", DUPLICATE_DIMENSION, format!("{message}, skipping"));
             return answer(call, &table, hypertable, false);
         }
         let dimension = dimension_of(call, &table, hypertable)?;
@@ -54,7 +55,7 @@ impl Session {
             (_, true) if call.added.is_some() => return Err(not_empty(&table)),
             (_, true) => {
                 // A running writer would fail with the old schema version.
-                self.lock_definition(&table, LockMode::ShareRowExclusive, &catalog, cancel).await?;
+                self.session.lock_definition(&table, LockMode::ShareRowExclusive, &catalog, cancel).await?;
                 self.change_later_slots(&table, &changed.declared)?;
             }
             (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &snapshot, cancel).await?,
@@ -75,10 +76,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let change = DimensionChange::Space(hashed(table, dimensions));
-        if !self.open_mut()?.overlay().created.contains(&table.id) || self.has_written_to(table.id) {
+        if !self.session.open_mut()?.overlay().created.contains(&table.id) || self.session.has_written_to(table.id) {
             let filled = || Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
-            let sealed = Box::pin(self.claim_empty(table.id, cancel)).await?.ok_or_else(filled)?;
-            return self.keep(command(table, change, sealed));
+            let sealed = Box::pin(self.session.claim_empty(table.id, cancel)).await?.ok_or_else(filled)?;
+            return self.session.keep(command(table, change, sealed));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
         self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)
@@ -93,34 +94,33 @@ impl Session {
                 "hypertable \"{}\" gets {slots} slots for the chunk intervals that have no chunk yet",
                 table.name
             );
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        self.keep(command(table, DimensionChange::Slots(space), vec![]))
+        self.session.keep(command(table, DimensionChange::Slots(space), vec![]))
     }
 
     /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
     async fn add_range(&mut self, table: &Table, column: ColumnId, cancel: &CancellationToken) -> Result<(), SqlError> {
         let name = column_name(table, column);
-        let alter = format!("ALTER TABLE {} ALTER COLUMN {} SET NOT NULL", path(table), quote_identifier(&name));
-        for statement in self.parse(&alter)? {
-            Box::pin(self.dispatch(&statement, &[], cancel)).await?;
-        }
+        let actions = vec![TableAction::SetNotNull { column: name.clone(), not_null: true }];
+        let change = TableChange { table: name_of(table), if_exists: false, actions, tag: "ALTER TABLE" };
+        Box::pin(self.alter_table(&change, cancel)).await?;
         let message = format!("range dimension \"{name}\" is recorded, but only the first one divides chunks");
-        self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+        self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         Ok(())
     }
 
     /// Keeps declarations for the commit, and shows them to the transaction.
     fn declare_dimensions(&mut self, table: &Arc<Table>, dimensions: Vec<Dimension>) -> Result<(), SqlError> {
-        let shown = self.open_mut()?.overlay_mut().altered.entry(table.id).or_insert_with(|| Arc::clone(table));
+        let shown = self.session.open_mut()?.overlay_mut().altered.entry(table.id).or_insert_with(|| Arc::clone(table));
         if let TableKind::Hypertable(hypertable) = &mut Arc::make_mut(shown).kind {
             hypertable.declare(&dimensions);
         }
-        self.keep(command(table, DimensionChange::Declare(dimensions), vec![]))
+        self.session.keep(command(table, DimensionChange::Declare(dimensions), vec![]))
     }
 
     /// Whether a table has a row that the statement sees.
-    pub(crate) async fn has_rows(
+    pub(super) async fn has_rows(
         &mut self,
         table: &Table,
         snapshot: &StatementSnapshot,
@@ -129,7 +129,7 @@ impl Session {
         if snapshot.view.chunks_of(table.id).next().is_none() {
             return Ok(false);
         }
-        Ok(self.rows_of(&format!("SELECT 1 FROM {} LIMIT 1", path(table)), cancel).await?.num_rows() > 0)
+        Ok(self.session.rows_of(&format!("SELECT 1 FROM {} LIMIT 1", path(table)), cancel).await?.num_rows() > 0)
     }
 }
 

@@ -21,12 +21,12 @@ use meridian_proto::sqlstate::{CHECK_VIOLATION, DUPLICATE_OBJECT, NOT_NULL_VIOLA
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::constraints::default_name;
 use super::create_table::defined;
-use crate::session::Session;
 
-impl Session {
-    pub(crate) async fn new_domain(
+impl DdlExecutor<'_> {
+    pub(super) async fn new_domain(
         &mut self,
         name: &Name,
         column: &CreateTable,
@@ -40,7 +40,7 @@ impl Session {
         self.domain_of(table, catalog)
     }
 
-    pub(crate) async fn alter_domain(
+    pub(super) async fn alter_domain(
         &mut self,
         object: &Object,
         actions: &[TableAction],
@@ -58,7 +58,7 @@ impl Session {
             TableAction::AddConstraint(spec) => self.add_check(&mut table, spec, catalog).await?,
             TableAction::DropConstraint { name, if_exists, .. } => match place_of(&table, name) {
                 Ok(place) => drop(table.constraints.remove(place)),
-                Err(missing) => return self.skip_if(*if_exists, missing),
+                Err(missing) => return self.session.skip_if(*if_exists, missing),
             },
             TableAction::RenameConstraint { from, to } => {
                 let place = place_of(&table, from)?;
@@ -81,12 +81,12 @@ impl Session {
         written: &WrittenConstraint,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let spec = DefinitionPrinter::new(&self.planning(catalog), catalog).constraint(written, table)?;
+        let spec = DefinitionPrinter::new(&self.session.planning(catalog), catalog).constraint(written, table)?;
         let SpecKind::Check(condition) = &spec.kind else { return Ok(()) };
         let taken = table.constraints.iter().map(|check| check.name.as_str()).collect();
         let name = spec.name.clone().unwrap_or_else(|| default_name(table, &[], "check", &taken));
         check_free(table, &name)?;
-        let (oid, kind) = (self.allocate_oids(1).await?, ConstraintKind::Check(condition.clone()));
+        let (oid, kind) = (self.session.allocate_oids(1).await?, ConstraintKind::Check(condition.clone()));
         table.constraints.push(Constraint { oid, name, columns: Vec::new(), kind });
         Ok(())
     }
@@ -125,10 +125,10 @@ impl Session {
                 return Err(used_by(domains.by_oid(oid).map_or("", |of| &of.name), &stored, column));
             }
             for column in stored.schema.columns.iter().filter(|column| column.domain_oid().is_some_and(has_it)) {
-                self.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
-                self.lock_table(stored.id, None, cancel).await?;
-                let (table, _) = self.definition(stored.id).await?;
-                self.keep_table(table.clone())?;
+                self.session.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
+                self.session.lock_table(stored.id, None, cancel).await?;
+                let (table, _) = self.session.definition(stored.id).await?;
+                self.session.keep_table(table.clone())?;
                 let (proof, found) = match check {
                     Some(check @ Constraint { kind: ConstraintKind::Check(text), .. }) => {
                         let kind = ConstraintKind::Check(renamed(text, Domain::VALUE, &column.name)?);
@@ -150,14 +150,14 @@ impl Session {
     }
 
     /// Drops the domains over a type, and the views, defaults and checks that cast to it, or refuses.
-    pub(crate) async fn detach_type(
+    pub(super) async fn detach_type(
         &mut self,
         object: &Object,
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let catalog = self.describing_catalog(false).await?;
+        let catalog = self.session.describing_catalog(false).await?;
         let mut domains = catalog.objects();
         domains.retain(
             |of| matches!(&of.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
@@ -172,7 +172,7 @@ impl Session {
                 if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if casts(text)) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
-                    self.store_columns(table.id, cancel).await?;
+                    self.session.store_columns(table.id, cancel).await?;
                 } else if column.default.as_deref().is_some_and(casts) {
                     self.cascade_to(cascade, what, &format!("default value for {user}"))?;
                     self.set_default(table.id, &column.name, None).await?;

@@ -8,14 +8,13 @@ use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
-use super::done;
-use crate::session::Session;
+use super::{DdlExecutor, done};
 
 /// The extensions that every database has.
 const ALWAYS: [&str; 3] = [EXTENSION, "timescaledb_toolkit", "plpgsql"];
 
-impl Session {
-    pub(crate) async fn create_extension(
+impl DdlExecutor<'_> {
+    pub(super) async fn create_extension(
         &mut self,
         name: &str,
         if_not_exists: bool,
@@ -26,15 +25,15 @@ impl Session {
         let exists = SqlError::new(DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
         // Scripts for a new database leave out IF NOT EXISTS.
         if ALWAYS.contains(&name) {
-            return self.skip_if(true, exists).map(|()| done(tag));
+            return self.session.skip_if(true, exists).map(|()| done(tag));
         }
         if !is_optional_extension(name) {
             return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
         }
-        self.check_may_write(tag)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(tag)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         if has_extension(&catalog, name) {
-            return self.skip_if(if_not_exists, exists).map(|()| done(tag));
+            return self.session.skip_if(if_not_exists, exists).map(|()| done(tag));
         }
         if schema.is_some_and(|schema| schema != PUBLIC && schema != "pg_catalog") {
             return Err(SqlError::unsupported(format!("extension \"{name}\" must be installed in schema public")));
@@ -43,15 +42,15 @@ impl Session {
         self.list_extension(name, true, cancel).await.map(|()| done(tag))
     }
 
-    pub(crate) async fn drop_extensions(
+    pub(super) async fn drop_extensions(
         &mut self,
         names: &[String],
         if_exists: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let tag = "DROP EXTENSION";
-        self.check_may_write(tag)?;
-        let (catalog, mut dropped) = (self.catalog_now(cancel).await?, Vec::new());
+        self.session.check_may_write(tag)?;
+        let (catalog, mut dropped) = (self.session.catalog_now(cancel).await?, Vec::new());
         for name in names {
             if ALWAYS.contains(&name.as_str()) {
                 return Err(SqlError::unsupported(format!("extension \"{name}\" is built in, and cannot be dropped")));
@@ -59,7 +58,7 @@ impl Session {
                 catalog.check_database(Privileges::CREATE)?;
                 dropped.push(name);
             } else {
-                self.skip_if(
+                self.session.skip_if(
                     if_exists,
                     SqlError::new(UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist")),
                 )?;
@@ -77,7 +76,7 @@ impl Session {
         is_listed: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.alter_database(self.database_id(), cancel, |database| {
+        self.alter_database(self.session.database_id(), cancel, |database| {
             database.extensions.retain(|known| known != name);
             database.extensions.extend(is_listed.then(|| name.to_owned()));
         })

@@ -13,7 +13,7 @@ use meridian_planner_syntax::statements::table_options::{
     Options, hypertable_statements, partition_column, takes_defaults,
 };
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
-use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
+use meridian_proto::command::{Command, CreateHypertable, Reply};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE,
@@ -21,31 +21,29 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
+use meridian_proto::{CatalogVersion, Refusal, SqlType};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::constraints::{foreign_to_hypertable, ids};
 use crate::dml::table_keys::referring;
 use crate::query::columns::creation_row;
-use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
-
-/// Sealed chunks with their epochs.
-pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
+use crate::transaction::seals::Seals;
 
 /// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;
 
-impl Session {
-    pub(crate) async fn create_hypertable(
+impl DdlExecutor<'_> {
+    pub(super) async fn create_hypertable(
         &mut self,
         call: &HypertableCall,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(call.function)?;
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        self.session.check_may_write(call.function)?;
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         if let Some(hypertable) = table.hypertable() {
@@ -53,10 +51,10 @@ impl Session {
             if !call.if_not_exists {
                 return Err(SqlError::new(HYPERTABLE_EXISTS, message));
             }
-            self.notice("NOTICE", HYPERTABLE_EXISTS, format!("{message}, skipping"));
+            self.session.notice("NOTICE", HYPERTABLE_EXISTS, format!("{message}, skipping"));
             return answer(call, &table, hypertable.id, false);
         }
-        let command = command_of(call, &table, self.settings().replication_factor())?;
+        let command = command_of(call, &table, self.session.settings().replication_factor())?;
         let mut partitioned = partitioned(&table, &command, &catalog)?;
         let has_rows = self.has_rows(&table, &snapshot, cancel).await?;
         if has_rows && !call.migrate_data {
@@ -65,24 +63,25 @@ impl Session {
         let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
         if time.is_some_and(|column| !column.not_null) {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         // A chunk with the transaction's stages must last until the commit, so a new table takes this one's place.
         if has_rows
-            || self.has_written_to(table.id)
+            || self.session.has_written_to(table.id)
             || call.migrate_data && !catalog.overlay.created.contains(&table.id)
         {
             return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
         }
-        if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
+        if self.session.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
             let indexes = self.default_indexes(call, &table, &catalog).await?;
             partitioned.constraints.extend_from_slice(&indexes);
-            let sealed = Box::pin(self.claim_empty(table.id, cancel)).await?.ok_or_else(|| not_empty(&table.name))?;
-            if let Some(claimed) = self.open_mut()?.overlay().altered.get(&table.id) {
+            let sealed =
+                Box::pin(self.session.claim_empty(table.id, cancel)).await?.ok_or_else(|| not_empty(&table.name))?;
+            if let Some(claimed) = self.session.open_mut()?.overlay().altered.get(&table.id) {
                 partitioned.schema = claimed.schema.clone();
             }
-            self.keep(Command::CreateHypertable(CreateHypertable { indexes, sealed, ..command }))?;
-            self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
+            self.session.keep(Command::CreateHypertable(CreateHypertable { indexes, sealed, ..command }))?;
+            self.session.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest = snapshot
                 .view
@@ -90,7 +89,8 @@ impl Session {
                 .tables()
                 .filter_map(|table| table.hypertable().map(|hypertable| hypertable.id))
                 .max();
-            let kept = self.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
+            let kept =
+                self.session.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }
         match self.partition(call, cancel).await? {
@@ -100,31 +100,33 @@ impl Session {
     }
 
     /// Turns the table that CREATE TABLE has just made into the hypertable of its options.
-    pub(crate) async fn apply_options(
+    pub(super) async fn apply_options(
         &mut self,
         options: &Options,
         name: &Name,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (options, table) = (self.fit_copies(options, name), self.describing_catalog(false).await?.target(name)?);
+        let (options, table) =
+            (self.fit_copies(options, name), self.session.describing_catalog(false).await?.target(name)?);
         if !options.contains_key("partition_column") {
             let message = format!("using column \"{}\" as partitioning column", partition_column(&options, &table)?);
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         for statement in hypertable_statements(&options, &table)? {
-            Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+            Box::pin(self.run(&statement, &[], cancel)).await?;
         }
         if takes_defaults(&options)
-            && let Some(query) = default_policy(&self.definition(table.id).await?.0)?
+            && let Some(query) = default_policy(&self.session.definition(table.id).await?.0)?
         {
-            self.rows_of(&query, cancel).await?;
+            self.session.rows_of(&query, cancel).await?;
         }
         Ok(())
     }
 
     /// The options of CREATE TABLE with no more copies than there are data nodes, so that a dump fits any cluster.
     fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
-        let nodes = self.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
+        let nodes =
+            self.session.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
         let mut options = options.clone();
         if let Some(factor) = options.get_mut("replication_factor")
             && factor.parse::<i16>().is_ok_and(|factor| nodes > 0 && usize::try_from(factor).is_ok_and(|of| of > nodes))
@@ -134,27 +136,31 @@ impl Session {
                 table.name
             );
             // A dump sets `client_min_messages` to hide a NOTICE.
-            self.environment().tell("WARNING", message, Some("Add data nodes, and call set_replication_factor."));
+            self.session.environment().tell(
+                "WARNING",
+                message,
+                Some("Add data nodes, and call set_replication_factor."),
+            );
             *factor = nodes.to_string();
         }
         options
     }
 
     /// Gives an empty table its dimensions at once. Within a transaction, the table must be one of the workspace.
-    pub(crate) async fn partition(
+    pub(super) async fn partition(
         &mut self,
         call: &HypertableCall,
         cancel: &CancellationToken,
     ) -> Result<Reply, SqlError> {
-        let catalog = self.describing_catalog(false).await?;
+        let catalog = self.session.describing_catalog(false).await?;
         let mut table = Arc::unwrap_or_clone(catalog.target(&call.table)?);
         catalog.check_table_owner(&table)?;
-        let mut command = command_of(call, &table, self.settings().replication_factor())?;
+        let mut command = command_of(call, &table, self.session.settings().replication_factor())?;
         command.indexes = self.default_indexes(call, &table, &catalog).await?;
         // A table of the workspace gets all its constraints with the commit.
-        if self.transaction.is_some() && !command.indexes.is_empty() {
+        if self.session.transaction.is_some() && !command.indexes.is_empty() {
             table.constraints.append(&mut command.indexes);
-            self.keep_table(table.clone())?;
+            self.session.keep_table(table.clone())?;
         }
         let sealed = |stored: &Table, sealed| {
             Command::CreateHypertable(CreateHypertable {
@@ -170,7 +176,7 @@ impl Session {
     /// Proposes new dimensions of a table, which drop its chunks. A row that is acknowledged after the check for rows
     /// must not be deleted with its chunk (R17). So the chunks are sealed first, and the catalog accepts the change
     /// only while exactly those seals hold.
-    pub(crate) async fn propose_sealed(
+    pub(super) async fn propose_sealed(
         &mut self,
         table: &Table,
         command: impl Fn(&Table, Seals) -> Command,
@@ -178,7 +184,7 @@ impl Session {
         mut version: CatalogVersion,
         cancel: &CancellationToken,
     ) -> Result<Reply, SqlError> {
-        let gateway = Arc::clone(&self.gateway);
+        let gateway = Arc::clone(&self.session.gateway);
         let cluster = &gateway.cluster;
         // A table of the open transaction has its name in the workspace.
         let stored = cluster.catalog.current().table(table.id).cloned();
@@ -203,7 +209,7 @@ impl Session {
             }
             match proposed {
                 Ok((reply, version)) => {
-                    if self.transaction.is_some() {
+                    if self.session.transaction.is_some() {
                         self.adopt_dimensions(table, &*cluster.catalog.wait_for(version, meta_deadline()).await?)?;
                     }
                     self.tell_skipped(&reply);
@@ -232,50 +238,9 @@ impl Session {
             table.schema.columns.iter_mut().for_each(|column| column.not_null |= column.id == hypertable.time_column);
         }
         table.check_keys()?;
-        self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(table));
+        self.session.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(table));
         Ok(())
     }
-
-    /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
-    /// Returns the chunks to reopen if the proposal is refused.
-    pub(crate) async fn seal_for(&self, ddl: &mut [Command]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
-        let mut all = Vec::new();
-        if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_) | Command::ChangeDimensions(_))) {
-            return Ok(all);
-        }
-        let cluster = &self.gateway.cluster;
-        let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
-        let view = cluster.catalog.wait_for(version, meta_deadline()).await?;
-        for (table, seals) in ddl.iter_mut().filter_map(|command| seals_of(command, &view)) {
-            match cluster.seal_table(table.id, version, meta_deadline()).await {
-                Ok(Sealed::Empty(sealed)) => {
-                    all.extend_from_slice(&sealed);
-                    *seals = sealed;
-                }
-                other => {
-                    cluster.reopen(all);
-                    // The table was empty when the statement checked it.
-                    let filled = Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
-                    return Err(other.err().unwrap_or(filled));
-                }
-            }
-        }
-        Ok(all)
-    }
-}
-
-/// The table whose chunks a command drops, and the command's list of their seals. `None` if a claim has filled
-/// the list already.
-pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> Option<(&'a Arc<Table>, &'a mut Seals)> {
-    let (namespace, name, seals, is_new) = match command {
-        Command::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
-        Command::ChangeDimensions(change) if matches!(change.change, DimensionChange::Space(_)) => {
-            (&change.namespace, &change.table, &mut change.sealed, false)
-        }
-        _ => return None,
-    };
-    let table = view.table_by_name(namespace, name).filter(|table| table.hypertable().is_none() == is_new)?;
-    seals.is_empty().then_some((table, seals))
 }
 
 /// The table with these dimensions, if it can have them. The catalog repeats the checks at the commit.

@@ -20,25 +20,24 @@ use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
-use super::done;
+use super::{DdlExecutor, done};
 use crate::dml::table_writer::TableWriter;
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
 const CREATE: &str = "CREATE MATERIALIZED VIEW";
 const REFRESH: &str = "REFRESH MATERIALIZED VIEW";
 
-impl Session {
-    pub(crate) async fn create_materialized(
+impl DdlExecutor<'_> {
+    pub(super) async fn create_materialized(
         &mut self,
         create: &CreateTableAs,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(CREATE)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(CREATE)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let namespace = catalog.namespace_for_new(&create.table)?;
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
-            return self.skip_if(create.if_not_exists, taken).map(|()| done(CREATE));
+            return self.session.skip_if(create.if_not_exists, taken).map(|()| done(CREATE));
         }
         // A dump shows only the query, so the query must give the names of the columns.
         let query = match create.columns.as_slice() {
@@ -53,43 +52,43 @@ impl Session {
         }
         let filled = self.create_table_as(create, &[], cancel).await?;
         let name = Name { schema: Some(namespace), name: create.table.name.clone() };
-        let table = self.describing_catalog(false).await?.target(&name)?.id;
+        let table = self.session.describing_catalog(false).await?.target(&name)?.id;
         let materialized = Materialized { table, is_populated: create.has_rows };
         (view_in(&mut query)?.materialized, query.name) = (Some(materialized), materialized.object_name());
         self.keep_new_object(query, &catalog).await?;
         Ok(if create.has_rows { filled } else { done(CREATE) })
     }
 
-    pub(crate) async fn refresh_materialized(
+    pub(super) async fn refresh_materialized(
         &mut self,
         name: &Name,
         has_rows: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(REFRESH)?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write(REFRESH)?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let table = plain_materialized(name, &catalog)?.ok_or_else(|| cannot_refresh(name, &catalog))?;
-        self.lock_definition(&table, LockMode::Exclusive, &catalog, cancel).await?;
-        self.lock_table(table.id, None, cancel).await?;
-        if self.keeps_snapshot() {
-            self.check_no_newer_rows(&path(&table), cancel).await?;
+        self.session.lock_definition(&table, LockMode::Exclusive, &catalog, cancel).await?;
+        self.session.lock_table(table.id, None, cancel).await?;
+        if self.session.keeps_snapshot() {
+            self.session.check_no_newer_rows(&path(&table), cancel).await?;
         }
         self.empty_tables(std::slice::from_ref(&table), cancel).await?;
         let mut query = Object::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
         if has_rows {
             // The query may call its owner's code, which must not get the privileges of a superuser who refreshes.
             let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner);
-            let before = owner.map(|owner| self.switch_role(owner));
+            let before = owner.map(|owner| self.session.switch_role(owner));
             let filled = self.store_result(&table, view_in(&mut query)?, cancel).await;
-            before.into_iter().for_each(|before| drop(self.switch_role(before)));
+            before.into_iter().for_each(|before| drop(self.session.switch_role(before)));
             filled?;
         }
         if catalog.is_populated(table.id) != has_rows {
             view_in(&mut query)?.materialized = Some(Materialized { table: table.id, is_populated: has_rows });
-            self.keep(Command::AlterObject(query))?;
+            self.session.keep(Command::AlterObject(query))?;
             // A new version of the table ends the plans that are cached for it.
-            let (table, _) = self.definition(table.id).await?;
-            self.keep_table(table)?;
+            let (table, _) = self.session.definition(table.id).await?;
+            self.session.keep_table(table)?;
         }
         Ok(done(REFRESH))
     }
@@ -100,12 +99,12 @@ impl Session {
         view: &View,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (snapshot, query) = (self.statement_snapshot(cancel).await?, parse_query_text(&view.query)?);
-        let catalog = self.statement_catalog(&snapshot);
+        let (snapshot, query) = (self.session.statement_snapshot(cancel).await?, parse_query_text(&view.query)?);
+        let catalog = self.session.statement_catalog(&snapshot);
         let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
         let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
-        self.dml().fill_table(&mut writer, &Query::of_tree(query), &[]).await?;
-        self.dml().finish(writer).await.map(drop)
+        self.session.dml().fill_table(&mut writer, &Query::of_tree(query), &[]).await?;
+        self.session.dml().finish(writer).await.map(drop)
     }
 }
 

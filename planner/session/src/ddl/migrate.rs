@@ -20,26 +20,26 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::create_table::{defined, relation_name};
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
-impl Session {
+impl DdlExecutor<'_> {
     /// Returns the id of the hypertable.
-    pub(crate) async fn migrate(
+    pub(super) async fn migrate(
         &mut self,
         call: &HypertableCall,
         old: &Table,
         cancel: &CancellationToken,
     ) -> Result<u32, SqlError> {
         if call.migrate_data {
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
         }
         // R17: the claim keeps out rows that the copy would miss.
-        self.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
-        self.lock_table(old.id, None, cancel).await?;
-        self.store_columns(old.id, cancel).await?;
-        let (mut old, catalog) = self.definition(old.id).await?;
+        self.session.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
+        self.session.lock_table(old.id, None, cancel).await?;
+        self.session.store_columns(old.id, cancel).await?;
+        let (mut old, catalog) = self.session.definition(old.id).await?;
         let indexes = self.default_indexes(call, &old, &catalog).await?;
         old.constraints.extend(indexes);
         let table = Name { schema: Some(INTERNAL.to_owned()), name: old.name.clone() };
@@ -49,8 +49,8 @@ impl Session {
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
         let copy = Insert::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
-        Box::pin(self.dml().write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
-        let (new, _) = self.definition(id).await?;
+        Box::pin(self.session.dml().write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
+        let (new, _) = self.session.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
         self.replace_table(&old, new, &catalog).map(|()| number)
     }
@@ -77,13 +77,14 @@ impl Session {
             self.copy_comment((old.id.0, column), (new.id.0, renumbered(column)), catalog)?;
         }
         if let Some(bucket) = catalog.view.setting(&bucket_setting(old.id.0)) {
-            self.keep(Command::SetSetting { name: bucket_setting(new.id.0), value: Some(bucket.to_owned()) })?;
+            self.session
+                .keep(Command::SetSetting { name: bucket_setting(new.id.0), value: Some(bucket.to_owned()) })?;
         }
         let Table { namespace, name, mut constraints, mut generated, .. } = old.clone();
         constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
         generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
-        self.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
-        self.keep_table(Table { namespace, name, constraints, generated, ..new })?;
+        self.session.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
+        self.session.keep_table(Table { namespace, name, constraints, generated, ..new })?;
         self.copy_access(old, catalog)
     }
 
@@ -102,7 +103,9 @@ impl Session {
         }
         changes.push(AccessChange::Own(access.owner));
         changes.extend(access.grants.iter().copied().map(AccessChange::Grant));
-        changes.extend(self.open_mut()?.ddl().iter().filter_map(change_of));
-        changes.into_iter().try_for_each(|change| self.keep(Command::ChangeAccess { object: object.clone(), change }))
+        changes.extend(self.session.open_mut()?.ddl().iter().filter_map(change_of));
+        changes
+            .into_iter()
+            .try_for_each(|change| self.session.keep(Command::ChangeAccess { object: object.clone(), change }))
     }
 }

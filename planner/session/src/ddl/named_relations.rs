@@ -17,15 +17,15 @@ use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{Domain, Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::composites::all_texts;
 use super::dependents::is_relation;
 use super::domains::{table_of_domain, texts_of};
-use crate::session::Session;
 
 /// The schema and the name of a relation.
 type RelationPath<'a> = (&'a str, &'a str);
 
-impl Session {
+impl DdlExecutor<'_> {
     /// Makes tables and domains name a relation by the path `to`. `catalog` has the relation under its old name.
     pub(super) async fn follow_relation(
         &mut self,
@@ -33,11 +33,11 @@ impl Session {
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let current = self.current_catalog();
+        let current = self.session.current_catalog();
         for stored in current.tables() {
             if self.names_relation(&stored, from, catalog) {
-                let (table, _) = self.definition(stored.id).await?;
-                self.keep_table(self.redirected(&table, from, to, catalog)?)?;
+                let (table, _) = self.session.definition(stored.id).await?;
+                self.session.keep_table(self.redirected(&table, from, to, catalog)?)?;
             }
         }
         for object in current.objects() {
@@ -60,7 +60,7 @@ impl Session {
         cascade: bool,
         dropped: &[Arc<Table>],
     ) -> Result<(), SqlError> {
-        let catalog = self.current_catalog();
+        let catalog = self.session.current_catalog();
         for table in catalog.tables() {
             if dropped.iter().any(|other| other.id == table.id) {
                 continue;
@@ -95,7 +95,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.detach_relation((&sequence.namespace, &sequence.name), what, cascade, &[]).await?;
-        let catalog = self.current_catalog();
+        let catalog = self.session.current_catalog();
         for object in catalog.objects() {
             if let ObjectKind::Domain(domain) = &object.kind
                 && self.names_relation(
@@ -163,7 +163,7 @@ impl Session {
     fn named_relations(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Vec<(Place, Name)> {
         let to = Assignment::to(Clause::Argument, &[]);
         let Ok(tree) = parse_expression(text) else { return Vec::new() };
-        let query = uninterrupted(|| self.planning(&catalog.unchecked()).bind_value(&tree, table, to).ok());
+        let query = uninterrupted(|| self.session.planning(&catalog.unchecked()).bind_value(&tree, table, to).ok());
         let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(&tree, *place));
         constants.filter_map(|(place, name)| Some((place, Name::parse(&name).ok()?))).collect()
     }

@@ -33,11 +33,10 @@ use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::definitions::within_view;
 use super::dependents::check_no_cycle;
-use super::{done, named_column};
-use crate::session::Session;
+use super::{DdlExecutor, done, named_column};
 
-impl Session {
-    pub(crate) async fn create_object(
+impl DdlExecutor<'_> {
+    pub(super) async fn create_object(
         &mut self,
         create: &CreateObject,
         cancel: &CancellationToken,
@@ -49,8 +48,8 @@ impl Session {
             NewObject::Enum(_) | NewObject::Composite(_) => "CREATE TYPE",
             NewObject::Domain(_) => "CREATE DOMAIN",
         };
-        self.check_may_write(tag)?;
-        let catalog = self.catalog_for_new(&create.name, cancel).await?;
+        self.session.check_may_write(tag)?;
+        let catalog = self.session.catalog_for_new(&create.name, cancel).await?;
         let object = self.new_object(create, &catalog).await?;
         let holder = catalog.object(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() });
         if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
@@ -58,9 +57,9 @@ impl Session {
             check_plain_view(&replaced)?;
             check_no_cycle(&object, &catalog)?;
             check_replaceable(&replaced, &object)?;
-            self.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
+            self.session.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
         } else if let Err(taken) = check_name(&object, &catalog) {
-            self.skip_if(create.if_not_exists, taken)?;
+            self.session.skip_if(create.if_not_exists, taken)?;
         } else {
             self.keep_new_object(object, &catalog).await?;
             if let NewObject::Schema { owner: Some(owner) } = &create.kind {
@@ -113,7 +112,7 @@ impl Session {
         mut object: Object,
         catalog: &StatementCatalog,
     ) -> Result<u32, SqlError> {
-        let oid = self.allocate_oids(1).await?;
+        let oid = self.session.allocate_oids(1).await?;
         object.oid = oid;
         let relation = relation_name(&object.namespace, &object.name);
         let access = match &object.kind {
@@ -130,12 +129,12 @@ impl Session {
             ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
             ObjectKind::Trigger(_) => Vec::new(),
             ObjectKind::Sequence(sequence) => {
-                self.gateway.sequences.begin_pending(oid, sequence.clone());
+                self.session.gateway.sequences.begin_pending(oid, sequence.clone());
                 Self::ownership(catalog, &relation, ObjectClass::Sequence)
             }
         };
-        self.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
-        access.into_iter().try_for_each(|command| self.keep(command))?;
+        self.session.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
+        access.into_iter().try_for_each(|command| self.session.keep(command))?;
         Ok(oid)
     }
 
@@ -147,7 +146,7 @@ impl Session {
         options: ViewOptions,
         catalog: &StatementCatalog,
     ) -> Result<View, SqlError> {
-        let (parameters, found) = self.describe_query(query, &[]).await?;
+        let (parameters, found) = self.session.describe_query(query, &[]).await?;
         if !parameters.is_empty() {
             return Err(SqlError::new(UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
@@ -162,20 +161,20 @@ impl Session {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
-        let query = DefinitionPrinter::new(&self.planning(catalog), catalog)
-            .view(query, &self.planning(&within_view(catalog)))?;
+        let query = DefinitionPrinter::new(&self.session.planning(catalog), catalog)
+            .view(query, &self.session.planning(&within_view(catalog)))?;
         Ok(View { query, columns, types, continuous: None, materialized: None, options })
     }
 
-    pub(crate) async fn drop_tables(
+    pub(super) async fn drop_tables(
         &mut self,
         names: &[Name],
         if_exists: bool,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("DROP TABLE")?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write("DROP TABLE")?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let (mut tables, mut chunks) = (Vec::new(), Vec::new());
         for name in names {
             if let Some(Relation::Chunk(table, chunk)) = catalog.named_chunk(name) {
@@ -184,7 +183,7 @@ impl Session {
                 continue;
             }
             match catalog.target(name) {
-                Err(error) if error.sqlstate == UNDEFINED_TABLE => self.skip_if(
+                Err(error) if error.sqlstate == UNDEFINED_TABLE => self.session.skip_if(
                     if_exists,
                     SqlError::new(UNDEFINED_TABLE, format!("table \"{}\" does not exist", name.name)),
                 )?,
@@ -199,27 +198,27 @@ impl Session {
         Ok(done("DROP TABLE"))
     }
 
-    pub(crate) async fn drop_objects(
+    pub(super) async fn drop_objects(
         &mut self,
         drop: &DropObjects,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let tag = format!("DROP {}", drop.kind.word().to_uppercase());
-        self.check_may_write(&tag)?;
+        self.session.check_may_write(&tag)?;
         let mut objects = Vec::new();
         for name in &drop.names {
-            let catalog = self.catalog_now(cancel).await?;
+            let catalog = self.session.catalog_now(cancel).await?;
             if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == Dropped::Index) {
                 catalog.check_table_owner(&table)?;
                 check_plain_index(&table, &table.constraints[place])?;
-                self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
-                self.lock_table(table.id, None, cancel).await?;
+                self.session.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                self.session.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
                 check_plain_view(&object)?;
                 objects.push(object);
             } else {
-                self.skip_if(drop.if_exists, no_object(drop.kind, name))?;
+                self.session.skip_if(drop.if_exists, no_object(drop.kind, name))?;
             }
         }
         self.remove_objects(&objects, drop.cascade, cancel).await?;

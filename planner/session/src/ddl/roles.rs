@@ -1,20 +1,18 @@
 //! Roles, owners and privileges. Roles change at once, also in a transaction block. Grants on objects are part of the
 //! transaction, like the objects themselves.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::password::verifier_of;
-use meridian_planner_catalog::actor::{Actor, role_id};
+use meridian_planner_catalog::actor::role_id;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::plan::{Planning, is_built_in};
 use meridian_planner_logical::row_expressions::constant_of;
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::SetValue;
 use meridian_planner_syntax::statements::roles::{
     MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets,
 };
@@ -33,8 +31,7 @@ use meridian_proto::{RoleId, SqlType, TableId, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use super::done;
-use crate::session::Session;
+use super::{DdlExecutor, done};
 
 /// Attempts to change a role or a database that others change at the same time.
 pub(super) const TRIES_MAX: u32 = 5;
@@ -51,77 +48,9 @@ pub(super) fn refused(what: &str) -> SqlError {
     SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}"))
 }
 
-impl Session {
-    /// Name of the role that statements run as.
-    pub(crate) fn role_name(&self) -> String {
-        let settings = self.settings();
-        let role = settings.text("role");
-        if role == "none" { settings.text("session_authorization") } else { role }.to_owned()
-    }
-
-    /// The role that statements run as, with its privileges in this view.
-    pub(crate) fn actor(&self, view: &CatalogView) -> Arc<Actor> {
-        let name = self.role_name();
-        let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((version, actor)) = &*known
-            && *version == view.version()
-            && actor.name == name
-        {
-            return Arc::clone(actor);
-        }
-        let actor = Arc::new(Actor::find(view, &name).unwrap_or_else(|| Actor::nobody(&name)));
-        *known = Some((view.version(), Arc::clone(&actor)));
-        actor
-    }
-
-    /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
-    pub fn switch_role(&mut self, role: String) -> String {
-        let mut settings = self.settings();
-        let before = settings.text("role").to_owned();
-        settings.assign("role", Some(role), true);
-        before
-    }
-
-    /// SET ROLE and SET SESSION AUTHORIZATION.
-    pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
-        self.code.check_may_set_role(name)?;
-        let view = self.gateway.cluster.catalog.current();
-        let value = match value {
-            SetValue::Default => None,
-            SetValue::Value(value) if value == "none" && name == "role" => None,
-            SetValue::Value(value) => Some(value.trim_matches('"').replace("\"\"", "\"")),
-        };
-        if let Some(wanted) = &value {
-            let role = role_id(&view, wanted)?;
-            let by = if name == "role" {
-                self.settings().text("session_authorization").to_owned()
-            } else {
-                self.user.clone()
-            };
-            let actor = Actor::find(&view, &by).unwrap_or_else(|| Actor::nobody(&by));
-            let may = if name == "role" { actor.is_member(role) } else { actor.is_superuser || actor.role == role };
-            if !may {
-                let what = if name == "role" {
-                    format!("set role \"{wanted}\"")
-                } else {
-                    "set session authorization".to_owned()
-                };
-                return Err(refused(&what));
-            }
-        }
-        let mut settings = self.settings();
-        if name != "role" {
-            settings.assign("role", None, local);
-        }
-        settings.assign(name, value, local);
-        drop(settings);
-        let is_superuser = self.actor(&view).is_superuser;
-        self.settings().assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
-        Ok(Outcome::Done { tag: "SET".to_owned() })
-    }
-
+impl DdlExecutor<'_> {
     /// Commands that give a new object its owner, and the default privileges of that owner.
-    pub(crate) fn ownership(catalog: &StatementCatalog, name: &ObjectName, class: ObjectClass) -> Vec<Command> {
+    pub(super) fn ownership(catalog: &StatementCatalog, name: &ObjectName, class: ObjectClass) -> Vec<Command> {
         let actor = &catalog.actor;
         let change = |change| Command::ChangeAccess { object: name.clone(), change };
         let mut commands = Vec::new();
@@ -152,14 +81,14 @@ impl Session {
         commands
     }
 
-    pub(crate) async fn change_roles(
+    pub(super) async fn change_roles(
         &mut self,
         statement: &RoleStatement,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write(statement.tag())?;
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        self.session.check_may_write(statement.tag())?;
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         match statement {
             RoleStatement::Create { name, options } => self.create_role(name, options, &catalog, cancel).await?,
             RoleStatement::Alter { role, options } => {
@@ -175,7 +104,7 @@ impl Session {
             RoleStatement::Rename { from, to } => {
                 let id = role_id(&catalog.view, from)?;
                 check_manages(&catalog, id, &RoleOptions::default())?;
-                if self.user == *from {
+                if self.session.user == *from {
                     return Err(SqlError::unsupported("session user cannot be renamed"));
                 }
                 self.alter_role(id, cancel, |role| role.name.clone_from(to)).await?;
@@ -219,23 +148,23 @@ impl Session {
                 let mut commands = drop_owned(&roles, &catalog)?;
                 if let Some(release) = catalog.release_backup_policy(&roles) {
                     let message = "the cluster's backup policy stays, and passes to the bootstrap superuser";
-                    self.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
+                    self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
                     commands.push(release);
                 }
                 let mut tables = catalog.tables();
                 tables.retain(|table| roles.contains(&catalog.view.access(table.id.0).owner));
-                self.lock_for_drop(&tables, cancel).await?;
+                self.session.lock_for_drop(&tables, cancel).await?;
                 self.propose_or_keep(commands, &catalog, cancel).await?;
             }
         }
         Ok(done(statement.tag()))
     }
 
-    pub(crate) fn role_of(&self, spec: &RoleSpec, catalog: &StatementCatalog) -> Result<RoleId, SqlError> {
+    pub(super) fn role_of(&self, spec: &RoleSpec, catalog: &StatementCatalog) -> Result<RoleId, SqlError> {
         match spec {
             RoleSpec::Name(name) => role_id(&catalog.view, name),
             RoleSpec::Current => Ok(catalog.actor.role),
-            RoleSpec::Session => role_id(&catalog.view, self.settings().text("session_authorization")),
+            RoleSpec::Session => role_id(&catalog.view, self.session.settings().text("session_authorization")),
             RoleSpec::Everybody => Err(SqlError::new(UNDEFINED_OBJECT, "role \"public\" does not exist")),
         }
     }
@@ -254,7 +183,7 @@ impl Session {
         if commands.is_empty() {
             return Ok(());
         }
-        match &mut self.transaction {
+        match &mut self.session.transaction {
             Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
             None => {
                 self.propose(Command::Batch(commands), cancel).await?;
@@ -291,7 +220,7 @@ impl Session {
         if members.is_empty() {
             return Ok(());
         }
-        let view = self.describing_catalog(true).await?.view;
+        let view = self.session.describing_catalog(true).await?.view;
         let group = role_id(&view, name)?;
         for (member, is_admin) in members {
             self.alter_role(member, cancel, |role| join(role, group, is_admin)).await?;
@@ -308,7 +237,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let mut tries = 0;
         loop {
-            let view = self.describing_catalog(true).await?.view;
+            let view = self.session.describing_catalog(true).await?.view;
             let role = view.roles().find(|role| role.id == id);
             let role = role.ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?;
             let mut role = Role::clone(&role);
@@ -338,7 +267,7 @@ impl Session {
                     commands.push(Command::DropRole { role: id });
                 }
                 Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
-                    self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
+                    self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
                 }
                 Err(error) => return Err(error),
             }
@@ -459,7 +388,7 @@ impl Session {
             (PRIVILEGE_NOT_REVOKED, "could be revoked")
         };
         let amount = if granted.is_empty() { "no" } else { "not all" };
-        self.notice("WARNING", sqlstate, format!("{amount} privileges {what} for \"{}\"", object.shown));
+        self.session.notice("WARNING", sqlstate, format!("{amount} privileges {what} for \"{}\"", object.shown));
         Ok(granted)
     }
 
@@ -505,11 +434,15 @@ impl Session {
     fn read_options(&mut self, options: &RoleOptions, catalog: &StatementCatalog) -> Result<ReadOptions, SqlError> {
         let verifier = match &options.password {
             Some(Some(password)) if password.is_empty() => {
-                self.notice("NOTICE", SUCCESSFUL_COMPLETION, "empty string is not a valid password, clearing password");
+                self.session.notice(
+                    "NOTICE",
+                    SUCCESSFUL_COMPLETION,
+                    "empty string is not a valid password, clearing password",
+                );
                 Some(None)
             }
             Some(Some(password)) => {
-                let iterations = u32::try_from(self.number("scram_iterations")).unwrap_or(u32::MAX);
+                let iterations = u32::try_from(self.session.number("scram_iterations")).unwrap_or(u32::MAX);
                 Some(Some(verifier_of(password, iterations)?.to_string()))
             }
             Some(None) => Some(None),
@@ -519,7 +452,7 @@ impl Session {
             None => None,
             Some(text) if text == "infinity" => Some(None),
             Some(text) => {
-                let planning = Planning::new(&self.gateway.base, self.environment(), catalog);
+                let planning = Planning::new(&self.session.gateway.base, self.session.environment(), catalog);
                 let literal = ast::Expr::Value(ast::Value::SingleQuotedString(text.clone()).into());
                 match constant_of(&planning, &literal, &SqlType::Timestamptz)? {
                     ScalarValue::TimestampMicrosecond(us, _) => Some(us.map(TimeUs)),

@@ -9,12 +9,12 @@ use meridian_proto::database::DatabaseSetting;
 use meridian_proto::role::EVERYBODY;
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::databases::owned_database;
 use super::roles::{check_manages, refused};
-use crate::session::Session;
 use crate::settings::apply;
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(super) async fn configure(
         &mut self,
         change: &SettingChange,
@@ -67,7 +67,7 @@ impl Session {
 
     /// A wrong name or value is told now, not at the next login. Returns `None` for DEFAULT.
     fn value_to_store(&self, name: &str, value: Option<&SetValue>) -> Result<Option<String>, SqlError> {
-        let mut scratch = self.settings().clone();
+        let mut scratch = self.session.settings().clone();
         let value = match value {
             Some(SetValue::Default) => return Ok(None),
             Some(value) => value.clone(),

@@ -16,11 +16,12 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{check, start};
 
-impl Session {
+impl DdlExecutor<'_> {
     /// `template` has the view of the template, and `copy` is that of the new database. The catalog has copied the
     /// definitions after the snapshot, so its sequences are ahead of all copied rows.
     pub(super) async fn copy_rows(
@@ -29,8 +30,13 @@ impl Session {
         copy: &CatalogView,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let gateway = self.gateway.of_database(template.view.current_database());
-        let reader = Self::with_settings(gateway, self.user.clone(), String::new(), Arc::clone(&self.settings));
+        let gateway = self.session.gateway.of_database(template.view.current_database());
+        let reader = Session::with_settings(
+            gateway,
+            self.session.user.clone(),
+            String::new(),
+            Arc::clone(&self.session.settings),
+        );
         let rows = reader.statement_catalog(template).reader();
         let stamp = StatementStamp { snapshot: template.ts, version: copy.version(), command: CommandId(0) };
         for (source, target) in pairs(&template.view, copy)? {
@@ -38,7 +44,8 @@ impl Session {
                 continue;
             }
             let Some(plan) = rows_like(&rows, &source, &[], &[], false)? else { continue };
-            let (mut batches, mut writes) = (start(plan, &reader.gateway, cancel)?, self.gateway.transactions.begin());
+            let (mut batches, mut writes) =
+                (start(plan, &reader.gateway, cancel)?, self.session.gateway.transactions.begin());
             let schema = target.schema.arrow();
             while let Some(batch) = batches.try_next().await? {
                 check(cancel)?;

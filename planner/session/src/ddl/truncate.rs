@@ -13,13 +13,12 @@ use meridian_proto::sqlstate::{SUCCESSFUL_COMPLETION, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::done;
+use super::{DdlExecutor, done};
 use crate::dml::table_keys::referring;
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
-impl Session {
-    pub(crate) async fn truncate(
+impl DdlExecutor<'_> {
+    pub(super) async fn truncate(
         &mut self,
         names: &[Name],
         only: &[Name],
@@ -27,22 +26,22 @@ impl Session {
         restarts: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.check_may_write("TRUNCATE TABLE")?;
-        let catalog = self.catalog_now(cancel).await?;
+        self.session.check_may_write("TRUNCATE TABLE")?;
+        let catalog = self.session.catalog_now(cancel).await?;
         let tables = self.with_referring(names, cascade, &catalog)?;
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;
-            self.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
+            self.session.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
             catalog.check_not_materialized(table)?;
-            self.dml().begin_truncate(&catalog, table).await?;
-            self.lock_table(table.id, None, cancel).await?;
-            if self.keeps_snapshot() {
-                self.check_no_newer_rows(&path(table), cancel).await?;
+            self.session.dml().begin_truncate(&catalog, table).await?;
+            self.session.lock_table(table.id, None, cancel).await?;
+            if self.session.keeps_snapshot() {
+                self.session.check_no_newer_rows(&path(table), cancel).await?;
             }
         }
         // A parallel pg_restore sends TRUNCATE ONLY for each table that it has created.
         for table in only.iter().filter_map(|name| catalog.resolve(name)).collect::<Vec<_>>() {
-            let snapshot = self.statement_snapshot(cancel).await?;
+            let snapshot = self.session.statement_snapshot(cancel).await?;
             if table.hypertable().is_some() && self.has_rows(&table, &snapshot, cancel).await? {
                 return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot truncate only a hypertable")
                     .with_hint("Leave out ONLY to empty its chunks."));
@@ -59,7 +58,7 @@ impl Session {
                     .await?;
             }
         }
-        self.dml().end_writes(Ok(done("TRUNCATE TABLE")), &catalog, cancel).await
+        self.session.dml().end_writes(Ok(done("TRUNCATE TABLE")), &catalog, cancel).await
     }
 
     pub(crate) async fn empty_tables(
@@ -67,9 +66,12 @@ impl Session {
         tables: &[Arc<Table>],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (stamp, gateway, pid) =
-            (self.statement_snapshot(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
-        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
+        let (stamp, gateway, pid) = (
+            self.session.statement_snapshot(cancel).await?.stamp(),
+            Arc::clone(&self.session.gateway),
+            self.session.pid,
+        );
+        let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
         for table in tables {
             writes.empty(table, stamp, false).await?;
         }
@@ -102,7 +104,11 @@ impl Session {
                         other.name
                     )));
                 }
-                self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("truncate cascades to table \"{}\"", other.name));
+                self.session.notice(
+                    "NOTICE",
+                    SUCCESSFUL_COMPLETION,
+                    format!("truncate cascades to table \"{}\"", other.name),
+                );
                 tables.extend(catalog.table(other.id));
             }
         }

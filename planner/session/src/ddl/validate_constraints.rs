@@ -9,12 +9,12 @@ use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use crate::dml::table_keys::MIXED_NULLS;
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
-impl Session {
-    pub(crate) async fn prove_not_null(
+impl DdlExecutor<'_> {
+    pub(super) async fn prove_not_null(
         &mut self,
         table: &Table,
         column: &str,
@@ -28,7 +28,7 @@ impl Session {
         Err(SqlError::new(NOT_NULL_VIOLATION, message).about_column(table, column))
     }
 
-    pub(crate) async fn prove(
+    pub(super) async fn prove(
         &mut self,
         table: &Table,
         constraint: &Constraint,
@@ -40,7 +40,7 @@ impl Session {
         let error = match &constraint.kind {
             ConstraintKind::Index(_) => None,
             // A materialized view WITH NO DATA has no rows, and cannot be read.
-            ConstraintKind::Key(_) if !self.catalog_now(cancel).await?.is_populated(table.id) => None,
+            ConstraintKind::Key(_) if !self.session.catalog_now(cancel).await?.is_populated(table.id) => None,
             ConstraintKind::Key(key) => {
                 let parts = if key.parts.is_empty() { &columns } else { &key.parts };
                 let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
@@ -57,7 +57,7 @@ impl Session {
             }
             ConstraintKind::Foreign(foreign) => {
                 self.hold_referenced(foreign.table, cancel).await?;
-                let (other, _) = self.definition(foreign.table).await?;
+                let (other, _) = self.session.definition(foreign.table).await?;
                 let pairs = columns
                     .iter()
                     .zip(quoted_names(&other, &foreign.columns))
@@ -85,9 +85,9 @@ impl Session {
 
     /// Claims the table that a new foreign key refers to. Others do not know the key yet, and would delete referenced
     /// rows.
-    pub(crate) async fn hold_referenced(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
-        self.lock_table(table, None, cancel).await?;
-        self.store_columns(table, cancel).await
+    pub(super) async fn hold_referenced(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.session.lock_table(table, None, cancel).await?;
+        self.session.store_columns(table, cancel).await
     }
 
     /// The values of the first row of a query over a table, as a list.
@@ -97,8 +97,8 @@ impl Session {
         query: &str,
         cancel: &CancellationToken,
     ) -> Result<Option<String>, SqlError> {
-        self.store_columns(table.id, cancel).await?;
-        let (row, format) = (self.rows_of(&format!("{query} LIMIT 1"), cancel).await?, self.format());
+        self.session.store_columns(table.id, cancel).await?;
+        let (row, format) = (self.session.rows_of(&format!("{query} LIMIT 1"), cancel).await?, self.session.format());
         let values = row.schema_ref().fields().iter().zip(row.columns());
         let texts = values.map(|(field, values)| {
             SqlType::of_field(field)

@@ -25,8 +25,8 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{ColumnId, SqlType};
 
-use super::dependents::{is_called_by_name, qualify_calls};
 use super::executor::interpreter;
+use crate::ddl::routine_dependents::{is_called_by_name, qualify_calls};
 use crate::session::Session;
 
 impl Session {
@@ -52,7 +52,7 @@ impl Session {
                         found => objects.push(found?),
                     }
                 }
-                self.remove_objects(&objects, *cascade, &cancel).await
+                self.ddl().remove_objects(&objects, *cascade, &cancel).await
             }
             Definition::CreateTrigger(create) => self.create_trigger(create, &catalog).await,
             Definition::AlterTriggers { table, name, change } => {
@@ -79,8 +79,8 @@ impl Session {
             }
             Some(_) => return Err(exists(routine)),
             None => {
-                self.keep_new_object(object, catalog).await?;
-                self.keep_calls(&routine.name.name, catalog).await?;
+                self.ddl().keep_new_object(object, catalog).await?;
+                self.ddl().keep_calls(&routine.name.name, catalog).await?;
             }
         }
         if is_built_in(&routine.name.name) {
@@ -151,7 +151,7 @@ impl Session {
             }
         }
         self.keep(Command::AlterObject(object))?;
-        self.keep_calls(&routine.name.name, catalog).await
+        self.ddl().keep_calls(&routine.name.name, catalog).await
     }
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.

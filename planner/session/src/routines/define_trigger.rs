@@ -8,7 +8,6 @@ use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable};
 use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::names::with_field_renamed;
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::routines::routine::RoutineName;
 use meridian_planner_syntax::routines::statement::TriggerChange;
@@ -22,9 +21,9 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::table_lock::LockMode;
 
-use super::dependents::qualify_calls;
 use super::executor::interpreter;
 use crate::ddl::named_column;
+use crate::ddl::routine_dependents::qualify_calls;
 use crate::dml::constraint_checker::has_references;
 use crate::session::Session;
 
@@ -65,7 +64,7 @@ impl Session {
         match find(catalog, &table, &trigger.name) {
             Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),
             Some(_) => Err(exists(&trigger.name, &table)),
-            None => self.keep_new_object(stored(0, trigger, &table), catalog).await.map(drop),
+            None => self.ddl().keep_new_object(stored(0, trigger, &table), catalog).await.map(drop),
         }
     }
 
@@ -157,22 +156,6 @@ impl Session {
         }
         let (table, _) = self.definition(table.id).await?;
         self.keep_table(Table { skips_foreign_keys, ..table })
-    }
-
-    /// The triggers that name a column, each as it would be if the column were called `to`.
-    pub(crate) fn triggers_of_column(&mut self, table: &Table, from: &str, to: &str) -> Result<Vec<Object>, SqlError> {
-        let (catalog, mut found) = (self.current_catalog(), Vec::new());
-        for (object, old) in catalog.triggers().filter(|(_, trigger)| trigger.table == table.id) {
-            let mut trigger = old.clone();
-            trigger.columns.iter_mut().filter(|name| *name == from).for_each(|name| to.clone_into(name));
-            if let Some(condition) = &mut trigger.condition {
-                *condition = with_field_renamed(condition, from, to)?;
-            }
-            if trigger != *old {
-                found.push(stored(object.oid, trigger, table));
-            }
-        }
-        Ok(found)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_client::cluster::{CatalogView, OwnWorkspace};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::statement_catalog::without_hidden;
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Object, ObjectKind};
@@ -17,7 +17,7 @@ use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
 use super::open::OpenTransaction;
-use crate::ddl::hypertable::seals_of;
+use super::seals::seals_of;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::cancellable;
@@ -217,6 +217,13 @@ impl Session {
     pub(crate) fn check_unclaimed(&self, view: &CatalogView) -> Result<(), SqlError> {
         let Some(table) = self.claimed_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
         Err(Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
+    }
+
+    /// The transaction's newest definition of a table, to be changed.
+    pub(crate) async fn definition(&mut self, id: TableId) -> Result<(Table, StatementCatalog), SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let table = catalog.table(id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+        Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
 }
 

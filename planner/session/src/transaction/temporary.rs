@@ -84,14 +84,14 @@ impl Session {
         };
         let (dropped, emptied) = (with(OnCommit::Drop), with(OnCommit::DeleteRows));
         if !emptied.is_empty() && self.open_mut()?.writes.is_some() {
-            self.empty_tables(&emptied, &cancel).await?;
+            self.ddl().empty_tables(&emptied, &cancel).await?;
         }
-        self.remove_tables(&dropped, true, &cancel).await
+        self.ddl().remove_tables(&dropped, true, &cancel).await
     }
 
     pub(crate) async fn discard_temporary(&mut self, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         if let Some(namespace) = self.temporary.as_ref().map(Temporary::namespace) {
-            self.empty_schema(&namespace, cancel).await?;
+            self.ddl().empty_schema(&namespace, cancel).await?;
         }
         Ok(done("DISCARD TEMP"))
     }

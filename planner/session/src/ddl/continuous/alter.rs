@@ -20,10 +20,9 @@ use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::no_column;
-use crate::session::Session;
+use crate::ddl::{DdlExecutor, no_column};
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(super) async fn alter_aggregate(
         &mut self,
         aggregate: &Aggregate,
@@ -40,7 +39,7 @@ impl Session {
         let mut object = Object::clone(&aggregate.object);
         if let Some((continuous, is_real_time)) = object.continuous_mut().zip(is_real_time) {
             continuous.is_real_time = is_real_time;
-            self.keep(Command::AlterObject(object))?;
+            self.session.keep(Command::AlterObject(object))?;
         }
         if let Some(options) = compression {
             let Table { namespace, name, .. } = &*aggregate.materialization;
@@ -51,7 +50,7 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn change_aggregate(
+    pub(in crate::ddl) async fn change_aggregate(
         &mut self,
         aggregate: &Aggregate,
         actions: &[TableAction],
@@ -72,7 +71,7 @@ impl Session {
             }
             [TableAction::RenameColumn { from, to }] => {
                 Box::pin(self.rename_in_aggregate(aggregate, from, to, catalog)).await?;
-                self.store_columns(aggregate.materialization.id, cancel).await
+                self.session.store_columns(aggregate.materialization.id, cancel).await
             }
             [index] if is_plain_index(index) => {
                 Box::pin(self.change_one(aggregate.materialization.id, index, cancel)).await
@@ -94,20 +93,24 @@ impl Session {
         let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
         to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &name.name))?);
         let (readers, columns) = (self.readers(&name, catalog), view.columns.clone());
-        self.keep(Command::AlterObject(renamed))?;
+        self.session.keep(Command::AlterObject(renamed))?;
         self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
         self.keep_meanings(readers, &name, &columns, Some(Naming { relation: &name, from: Some(from), to })).await
     }
 
     /// Makes all buckets stale in the aggregates whose materializations were truncated.
-    pub(crate) fn reset_aggregates(
+    pub(in crate::ddl) fn reset_aggregates(
         &mut self,
         emptied: &[Arc<Table>],
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         for aggregate in emptied.iter().filter_map(|table| catalog.aggregate_in(table.id)) {
             let progress = Progress { revision: aggregate.continuous.progress.revision + 1, ..Progress::default() };
-            self.keep(Command::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() })?;
+            self.session.keep(Command::SetProgress {
+                view: aggregate.object.oid,
+                progress,
+                read_chunks: Vec::new(),
+            })?;
         }
         Ok(())
     }

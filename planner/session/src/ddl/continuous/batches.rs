@@ -12,13 +12,12 @@ use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
 
 use super::refresh::find;
-use crate::ddl::done;
-use crate::session::Session;
+use crate::ddl::{DdlExecutor, done};
 
 /// Mean length of a month: 365.2425 days / 12.
 const US_PER_MONTH: i64 = 2_629_746_000_000;
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(crate) async fn refresh_in_batches(
         &mut self,
         refresh: Refresh,
@@ -27,7 +26,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let part = |window| Statement::Continuous(ContinuousStatement::Refresh(Refresh { window, ..refresh }).into());
         let Some(batches) = batches else {
-            return Box::pin(self.run_statement(&part(refresh.window), &[], cancel)).await;
+            return Box::pin(self.session.run_statement(&part(refresh.window), &[], cancel)).await;
         };
         let mut rest = refresh.window;
         for number in 0..batches.count_max {
@@ -35,7 +34,7 @@ impl Session {
                 None if number > 0 => break,
                 window => window.unwrap_or(rest),
             };
-            Box::pin(self.run_statement(&part(window), &[], cancel)).await?;
+            Box::pin(self.session.run_statement(&part(window), &[], cancel)).await?;
             if window == rest {
                 break;
             }
@@ -56,8 +55,8 @@ impl Session {
         batches: Batches,
         cancel: &CancellationToken,
     ) -> Result<Option<TimeRange>, SqlError> {
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
         let stale = self.stale_buckets(refresh, &aggregate, &catalog, snapshot.ts, cancel).await?;
@@ -89,7 +88,8 @@ impl Session {
             let time = time_column(table)?;
             let reader = if time.sql_type == SqlType::Uuid { "uuid_timestamp" } else { "" };
             let query = format!("SELECT {function}({reader}({})) FROM ({rows}) found", quote_identifier(&time.name));
-            let number = numbers_of_times(self.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
+            let number =
+                numbers_of_times(self.session.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
             found.extend(number.map(|number| range_of(number, number, &time.sql_type).start));
         }
         Ok(if is_newest { found.into_iter().max() } else { found.into_iter().min() })

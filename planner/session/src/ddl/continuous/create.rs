@@ -30,8 +30,8 @@ use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
+use crate::ddl::DdlExecutor;
 use crate::ddl::create_table::{columns_for, defined};
-use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 
 /// Chunks of a materialization span this many chunks of the raw table, as in TimescaleDB.
@@ -51,7 +51,7 @@ struct Design {
     chunk_interval: Option<ChunkInterval>,
 }
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(super) async fn create_aggregate(
         &mut self,
         new: &NewAggregate,
@@ -60,7 +60,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let namespace = catalog.namespace_for_new(&new.name)?;
         if let Err(taken) = catalog.check_free(&namespace, &new.name.name) {
-            return self.skip_if(new.if_not_exists, taken);
+            return self.session.skip_if(new.if_not_exists, taken);
         }
         if workspace_of(&namespace).is_some() {
             return Err(SqlError::unsupported("a continuous aggregate cannot be temporary"));
@@ -68,7 +68,7 @@ impl Session {
         if new.has_rows {
             self.check_outside_block("CREATE MATERIALIZED VIEW ... WITH DATA")?;
         }
-        let mut design = Design::try_new(new, catalog, &self.planning(catalog))?;
+        let mut design = Design::try_new(new, catalog, &self.session.planning(catalog))?;
         let materialization = match &new.materialization {
             Some(table) => design.adopt(table, catalog)?,
             None => Box::pin(self.create_materialization(&design, catalog, cancel)).await?,
@@ -76,7 +76,7 @@ impl Session {
         let kind = ObjectKind::View(design.into_view(materialization, new.is_real_time));
         let view = self.keep_new_object(Object::new(namespace, new.name.name.clone(), kind), catalog).await?;
         if new.has_rows {
-            self.notice(
+            self.session.notice(
                 "NOTICE",
                 SUCCESSFUL_COMPLETION,
                 format!("refreshing continuous aggregate \"{}\"", new.name.name),
@@ -97,13 +97,13 @@ impl Session {
         let create = CreateTable { table: table.clone(), columns: design.columns.clone(), ..CreateTable::default() };
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), catalog)?.0, catalog).await?;
         self.partition(&design.dimensions(table, catalog), cancel).await?;
-        let (table, _) = self.definition(id).await?;
+        let (table, _) = self.session.definition(id).await?;
         let mut name = format!("{}_{}", table.name, table.hypertable().map_or(0, |hypertable| hypertable.id));
         // A restored table has the number that it had in another cluster.
         while catalog.check_free(INTERNAL, &name).is_err() {
             name.push('_');
         }
-        self.keep_table(Table { name, ..table })?;
+        self.session.keep_table(Table { name, ..table })?;
         Ok(id)
     }
 }

@@ -21,8 +21,8 @@ use meridian_proto::catalog::Table;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
+use crate::ddl::DdlExecutor;
 use crate::dml::update_delete::{hashes_of_rows, whole_rows};
-use crate::session::Session;
 use crate::stream::start;
 
 /// Numbers of rows.
@@ -40,7 +40,7 @@ struct Copies {
     confirmed: u32,
 }
 
-impl Session {
+impl DdlExecutor<'_> {
     pub(super) async fn write_difference(
         &mut self,
         aggregate: &Aggregate,
@@ -50,7 +50,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Written, SqlError> {
         let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(range)?)?);
-        let memory = MemoryConsumer::new("refresh").register(&self.gateway.runtime.memory_pool);
+        let memory = MemoryConsumer::new("refresh").register(&self.session.gateway.runtime.memory_pool);
         let (mut stored, mut written) = (HashMap::<u128, Copies>::new(), Written::default());
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
@@ -87,10 +87,11 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
         let plan = {
-            let (planning, all) = (self.planning(catalog), Vec::from_iter(&table.schema.columns));
+            let (planning, all) = (self.session.planning(catalog), Vec::from_iter(&table.schema.columns));
             planning.optimize(planning.assigned(query, Assignment::to(Clause::Select, &all))?)?
         };
-        let (rows, table) = (start(self.physical(&plan, cancel).await?, &self.gateway, cancel)?, Arc::clone(table));
+        let (rows, table) =
+            (start(self.session.physical(&plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
         Ok(rows.map(move |batch| batch.and_then(|of| whole_rows(&table, of.columns().to_vec(), of.num_rows()))).boxed())
     }
 
@@ -103,9 +104,9 @@ impl Session {
     ) -> Result<(), SqlError> {
         written.deleted += gone.num_rows();
         written.inserted += come.num_rows();
-        self.gateway.activity.usage.note_rows(table, come.num_rows() as u64, 0, gone.num_rows() as u64);
-        let transactions = self.gateway.transactions.clone();
-        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
+        self.session.gateway.activity.usage.note_rows(table, come.num_rows() as u64, 0, gone.num_rows() as u64);
+        let transactions = self.session.gateway.transactions.clone();
+        let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
         Ok(writes.change(table, &gone, &come, stamp, false).await?)
     }
 }

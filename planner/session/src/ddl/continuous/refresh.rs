@@ -21,11 +21,11 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::difference::Written;
-use crate::session::Session;
+use crate::ddl::DdlExecutor;
 use crate::stream::cancellable;
 use crate::transaction::pending_ddl::path;
 
-impl Session {
+impl DdlExecutor<'_> {
     /// The refresh that a CALL asks for; `None` for other procedures.
     pub(crate) async fn called_refresh(
         &mut self,
@@ -36,18 +36,18 @@ impl Session {
         let Some((name, arguments)) = called_procedure(call, &[REFRESH, REFRESH_POLICY]) else {
             return Ok(None);
         };
-        let plan = self.plan_query(&arguments, parameters, cancel).await?.plan;
-        let row = self.all_rows(plan, cancel).await?;
+        let plan = self.session.plan_query(&arguments, parameters, cancel).await?.plan;
+        let row = self.session.all_rows(plan, cancel).await?;
         if row.num_rows() != 1 {
             return Err(SqlError::unsupported("set-returning functions are not allowed in CALL arguments"));
         }
         let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
-        let (values, catalog) = (values.collect::<Result<Vec<_>, _>>()?, self.catalog_now(cancel).await?);
+        let (values, catalog) = (values.collect::<Result<Vec<_>, _>>()?, self.session.catalog_now(cancel).await?);
         let refresh = match values.as_slice() {
             [view, start, end, force, options] if name == REFRESH => {
                 (self.asked_refresh(view, [start, end], force, &catalog)?, batches_of(options)?)
             }
-            _ => refresh_of_job(values, catalog, self.environment())?,
+            _ => refresh_of_job(values, catalog, self.session.environment())?,
         };
         self.check_outside_block("refresh_continuous_aggregate()").map(|()| Some(refresh))
     }
@@ -63,7 +63,7 @@ impl Session {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid continuous aggregate"));
         }
         let aggregate = catalog.owned_aggregate(&view.to_string())?;
-        let (environment, time) = (self.environment(), &time_column(&aggregate.materialization)?.sql_type);
+        let (environment, time) = (self.session.environment(), &time_column(&aggregate.materialization)?.sql_type);
         let [start, end] = bounds.map(|bound| time_bound(bound, time, catalog, &environment));
         let asked = TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
         if asked.start >= asked.end {
@@ -81,24 +81,24 @@ impl Session {
 
     pub(super) async fn refresh(&mut self, refresh: Refresh, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.await_other_refresh(refresh.view, cancel).await?;
-        let snapshot = self.statement_snapshot(cancel).await?;
-        let catalog = self.statement_catalog(&snapshot);
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
-        self.check_unclaimed(&snapshot.view)?;
+        self.session.check_unclaimed(&snapshot.view)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
         let (before, live) = (&aggregate.continuous.progress, live_times(&aggregate, &catalog));
         let stale = self.stale_buckets(refresh, &aggregate, &catalog, snapshot.ts, cancel).await?;
         let due = stale.within(refresh.window);
         if due.is_empty() {
             let message = format!("continuous aggregate \"{}\" is already up-to-date", aggregate.object.name);
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
             return Ok(());
         }
         for range in portions(&due, &aggregate, &grid, &catalog) {
             let written =
                 Box::pin(self.write_difference(&aggregate, range, &catalog, snapshot.stamp(), cancel)).await?;
             let Written { computed, deleted, inserted } = written;
-            self.notice(
+            self.session.notice(
                 "LOG",
                 SUCCESSFUL_COMPLETION,
                 format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
@@ -113,7 +113,7 @@ impl Session {
         let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
         let read_chunks =
             catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
-        self.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
+        self.session.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
     }
 
     /// The buckets that may differ from their source at the snapshot, also outside of the window.
@@ -133,11 +133,11 @@ impl Session {
 
     /// Locks the aggregate's oldest chunk. This only saves work: the catalog refuses the second of two refreshes.
     async fn await_other_refresh(&mut self, view: u32, cancel: &CancellationToken) -> Result<(), SqlError> {
-        let catalog = self.describing_catalog(false).await?;
+        let catalog = self.session.describing_catalog(false).await?;
         let oldest = catalog.view.chunks_of(find(&catalog, view)?.materialization.id).map(|chunk| chunk.id).min();
         let Some(oldest) = oldest else { return Ok(()) };
-        let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
-        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.transactions.begin());
+        let (gateway, wait) = (Arc::clone(&self.session.gateway), self.session.lock_wait());
+        let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| gateway.transactions.begin());
         cancellable(cancel, writes.lock_all(oldest, None, wait)).await
     }
 
@@ -154,7 +154,7 @@ impl Session {
             let fresh = catalog.view.chunks_of(table.id).filter(|chunk| !progress.stale.covers(chunk.range));
             chunks.extend(fresh.map(|chunk| chunk.id));
         }
-        let changes = self.gateway.cluster.changes_of(&chunks, progress.snapshot, snapshot).await?;
+        let changes = self.session.gateway.cluster.changes_of(&chunks, progress.snapshot, snapshot).await?;
         let range = |change: &wire::ChangedTimes| {
             let chunk = catalog.view.chunk(change.chunk.into()).filter(|chunk| chunk.table == aggregate.source.id);
             chunk.map_or(TimeRange::ALL, |chunk| range_of(change.min, change.max, time).within(chunk.range))
@@ -170,7 +170,7 @@ impl Session {
     ) -> Result<TimeUs, SqlError> {
         let bucket = time_column(&aggregate.materialization)?;
         let query = format!("SELECT max({}) FROM {}", quote_identifier(&bucket.name), path(&aggregate.materialization));
-        let last = numbers_of_times(self.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
+        let last = numbers_of_times(self.session.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
         Ok(last.map_or(TimeUs::NEG_INFINITY, |last| grid.after(range_of(last, last, &bucket.sql_type).start)))
     }
 }

@@ -12,6 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::routines::names::with_field_renamed;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -20,19 +21,19 @@ use meridian_proto::object::StoredRoutine;
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::composites::all_texts;
-use crate::session::Session;
+use super::DdlExecutor;
+use super::composites::all_texts;
 
-impl Session {
+impl DdlExecutor<'_> {
     /// Drops what calls a routine, or refuses.
-    pub(crate) async fn detach_routine(
+    pub(super) async fn detach_routine(
         &mut self,
         object: &Object,
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (catalog, name) = (self.current_catalog(), definition_of(object)?.name);
+        let (catalog, name) = (self.session.current_catalog(), definition_of(object)?.name);
         for (stored, trigger) in catalog.triggers().filter(|(_, trigger)| trigger.function == object.oid) {
             self.cascade_to(cascade, what, &format!("trigger {}", trigger.name))?;
             self.remove_objects(std::slice::from_ref(stored), true, cancel).await?;
@@ -53,7 +54,7 @@ impl Session {
                 if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if callers.contains(text)) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
-                    self.store_columns(table.id, cancel).await?;
+                    self.session.store_columns(table.id, cancel).await?;
                 } else if column.default.as_ref().is_some_and(|text| callers.contains(text)) {
                     self.cascade_to(cascade, what, &format!("default value for {user}"))?;
                     self.set_default(table.id, &column.name, None).await?;
@@ -76,8 +77,8 @@ impl Session {
     }
 
     /// Gives the parameters and results of a type its new name. Both names have their schemas.
-    pub(crate) fn rename_type_in_routines(&mut self, from: &str, to: &str) -> Result<(), SqlError> {
-        for object in self.current_catalog().objects() {
+    pub(super) fn rename_type_in_routines(&mut self, from: &str, to: &str) -> Result<(), SqlError> {
+        for object in self.session.current_catalog().objects() {
             let ObjectKind::Routine(stored) = &object.kind else { continue };
             if !stored.definition.contains(from) {
                 continue;
@@ -89,20 +90,24 @@ impl Session {
                 }
             }
             let kind = ObjectKind::Routine(StoredRoutine { definition: routine.definition(), ..stored.clone() });
-            self.keep(Command::AlterObject(Object { name: routine.signature(), kind, ..Object::clone(&object) }))?;
+            self.session.keep(Command::AlterObject(Object {
+                name: routine.signature(),
+                kind,
+                ..Object::clone(&object)
+            }))?;
         }
         Ok(())
     }
 
     /// Drops the routines whose parameters or results have the type of a relation or a user's type, or refuses.
-    pub(crate) async fn remove_routines_of_type(
+    pub(super) async fn remove_routines_of_type(
         &mut self,
         (namespace, name): (&str, &str),
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (path, mut routines) = (qualified(namespace, name), self.current_catalog().objects());
+        let (path, mut routines) = (qualified(namespace, name), self.session.current_catalog().objects());
         routines.retain(|object| matches!(&object.kind, ObjectKind::Routine(of) if of.definition.contains(&path)));
         routines.retain(|object| {
             definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| of.trim_end_matches("[]") == path))
@@ -112,10 +117,26 @@ impl Session {
             .try_for_each(|routine| self.cascade_to(cascade, what, &format!("function {}", routine.name)))?;
         self.remove_objects(&routines, true, cancel).await
     }
+
+    /// The triggers that name a column, each as it would be if the column were called `to`.
+    pub(super) fn triggers_of_column(&mut self, table: &Table, from: &str, to: &str) -> Result<Vec<Object>, SqlError> {
+        let (catalog, mut found) = (self.session.current_catalog(), Vec::new());
+        for (object, old) in catalog.triggers().filter(|(_, trigger)| trigger.table == table.id) {
+            let mut trigger = old.clone();
+            trigger.columns.iter_mut().filter(|name| *name == from).for_each(|name| to.clone_into(name));
+            if let Some(condition) = &mut trigger.condition {
+                *condition = with_field_renamed(condition, from, to)?;
+            }
+            if trigger != *old {
+                found.push(Object { kind: ObjectKind::Trigger(trigger), ..Object::clone(object) });
+            }
+        }
+        Ok(found)
+    }
 }
 
 /// Whether a stored text or a job would lose the routine if it got another name.
-pub(super) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
+pub(crate) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
     let in_table = |table: Arc<Table>| all_texts(&mut Arc::unwrap_or_clone(table)).any(|text| calls(text, name));
     let in_job = catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name));
     in_job || !views_calling(catalog, name).is_empty() || catalog.tables().into_iter().any(in_table)

@@ -16,13 +16,13 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
 
-use crate::ddl::composites::all_texts;
-use crate::ddl::definitions::{height, within_view};
-use crate::session::Session;
+use super::DdlExecutor;
+use super::composites::all_texts;
+use super::definitions::{height, within_view};
 
-impl Session {
+impl DdlExecutor<'_> {
     /// `before` is the catalog without the routine that has just got this name.
-    pub(super) async fn keep_calls(&mut self, name: &str, before: &StatementCatalog) -> Result<(), SqlError> {
+    pub(crate) async fn keep_calls(&mut self, name: &str, before: &StatementCatalog) -> Result<(), SqlError> {
         // Looking for the letters first saves splitting every stored text into tokens.
         let letters = name.to_ascii_lowercase().replace('"', "\"\"");
         let calls = |text: &str| {
@@ -33,7 +33,7 @@ impl Session {
             if !all_texts(&mut Table::clone(&stored)).any(|text| calls(text)) {
                 continue;
             }
-            let ((mut table, after), mut is_changed) = (self.definition(stored.id).await?, false);
+            let ((mut table, after), mut is_changed) = (self.session.definition(stored.id).await?, false);
             let typed = |text: &str, catalog| self.bound_value(text, &stored, catalog).as_ref().map(print_value);
             for text in all_texts(&mut table).filter(|text| calls(text)) {
                 let Some(meant) = typed(text, before) else { continue };
@@ -46,7 +46,7 @@ impl Session {
                 (*text, is_changed) = (meant, true);
             }
             if is_changed {
-                self.keep_table(table)?;
+                self.session.keep_table(table)?;
             }
         }
         Ok(())
@@ -66,8 +66,8 @@ impl Session {
         // A view can only be bound once the views below it have their new texts.
         callers.sort_by_cached_key(|(query, ..)| height(query));
         for (meant, view, object) in callers {
-            let after = within_view(&self.current_catalog());
-            let planning = self.planning(&after);
+            let after = within_view(&self.session.current_catalog());
+            let planning = self.session.planning(&after);
             if uninterrupted(|| planning.means(&view.query, &meant, None)) {
                 continue;
             }
@@ -75,7 +75,7 @@ impl Session {
             let printed = uninterrupted(|| planning.printed(&meant, None)).filter(|_| view.continuous.is_none());
             let query = printed.ok_or_else(|| would_change(name, &format!("view {}", object.name)))?;
             let kind = ObjectKind::View(View { query, ..view });
-            self.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
+            self.session.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
         }
         Ok(())
     }
@@ -83,7 +83,9 @@ impl Session {
     /// `None` if an expression of a table is not valid in this catalog.
     pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Query> {
         let to = Assignment::to(Clause::Argument, &[]);
-        uninterrupted(|| self.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok())
+        uninterrupted(|| {
+            self.session.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok()
+        })
     }
 }
 
