@@ -55,6 +55,7 @@ pub use self::procedures::BoundCall;
 use self::scope::Level;
 use crate::Result;
 use crate::catalog::Catalog;
+use crate::session_calls::LoneCall;
 use crate::tree::{Query, Source};
 use crate::types::{Field, Type};
 use crate::variables::{StatementVariables, VariableParameter};
@@ -119,6 +120,8 @@ pub struct Binder<'a> {
     views: Views,
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
+    /// Whether the outermost query runs only if it is a [`LoneCall`].
+    expects_lone_call: bool,
     /// The variable that was bound last, if its expression does not tell all about it.
     last_variable: Option<Box<(crate::tree::Expr, VariableParameter)>>,
     nesting: Nesting,
@@ -146,6 +149,7 @@ impl<'a> Binder<'a> {
             levels,
             views,
             is_in_function: false,
+            expects_lone_call: false,
             last_variable: None,
             nesting: Nesting::default(),
             statement: None,
@@ -155,6 +159,11 @@ impl<'a> Binder<'a> {
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
         let bound = self.open_query(query, purpose.clause)?;
         self.assigned(bound, purpose)
+    }
+
+    pub fn bind_lone_call(mut self, query: &ast::Query) -> Result<Option<LoneCall>> {
+        self.expects_lone_call = true;
+        Ok(LoneCall::find(&self.bind_query(query, Purpose::default())?))
     }
 
     /// Binds expressions over given rows, as the targets of a query that reads those rows.

@@ -14,8 +14,7 @@ pub struct LoneCall {
 }
 
 impl LoneCall {
-    #[must_use]
-    pub fn find(query: &Query) -> Option<Self> {
+    pub(crate) fn find(query: &Query) -> Option<Self> {
         Self::in_from(query).or_else(|| Self::in_select_list(query))
     }
 

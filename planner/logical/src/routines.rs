@@ -11,6 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::BoundCall;
 use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_binder::types::{Field, Type};
 use meridian_planner_syntax::routines::statement::Call;
 use meridian_planner_syntax::statement::Query;
@@ -23,6 +24,11 @@ const STATEMENT_KERNELS: [&str; 2] = ["set_config", "pg_trigger_depth"];
 impl Planning<'_> {
     pub fn bind_call(&self, call: &Call, routines: &[Arc<Function>]) -> Result<BoundCall, SqlError> {
         interruptible(|| self.run_binder(|binder, _| binder.bind_call(call, routines)))
+    }
+
+    pub fn bind_lone_call(&self, query: &Query) -> Result<Option<LoneCall>, SqlError> {
+        let tree = query.tree()?;
+        interruptible(|| self.run_binder(|binder, _| binder.bind_lone_call(&tree)))
     }
 
     /// Compiles `SELECT expression` over an input with the parameters of its variables. `None` if the query must run as

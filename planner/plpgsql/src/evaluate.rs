@@ -116,11 +116,12 @@ impl RoutineInterpreter<'_> {
     }
 
     pub(crate) async fn evaluate(&mut self, frame: &CallFrame, sql: &Sql) -> Result<VariableValue, SqlError> {
-        if let Some(variable) = &self.prepare(frame, sql)?.lone_variable {
+        let prepared = self.prepare(frame, sql)?;
+        if let Some(variable) = &prepared.lone_variable {
             return frame.value(variable);
         }
-        if let Some(datum) = self.evaluate_simple(frame, sql, 1)? {
-            return Ok(VariableValue::Scalar(datum));
+        if let Some((values, result)) = self.compute(frame, sql, &prepared, 1)? {
+            return VariableValue::computed(&values, result);
         }
         let rows = self.run_sql(frame, sql).await?;
         match (rows.count, rows.columns.len()) {

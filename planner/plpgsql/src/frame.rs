@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Pattern;
@@ -124,6 +125,17 @@ impl VariableValue {
             }),
             None => Self::Scalar(datum),
         }
+    }
+
+    /// The result of an expression. A record without a composite type is never packed into a string.
+    pub(crate) fn computed(values: &ArrayRef, result: &Type) -> Result<Self, SqlError> {
+        let record = values.as_struct_opt().filter(|_| result.is_anonymous() && values.is_valid(0));
+        let Some((record, fields)) = record.and_then(|record| Some((record, result.fields()?))) else {
+            return Datum::new(values, result.clone()).map(Self::Scalar);
+        };
+        let values =
+            record.columns().iter().zip(fields.iter()).map(|(values, (_, own))| Datum::new(values, own.clone()));
+        Ok(Self::Record(RecordValue { values: values.collect::<Result<_, _>>()?, fields, is_null: false, of: None }))
     }
 
     pub fn into_datum(self) -> Result<Datum, SqlError> {

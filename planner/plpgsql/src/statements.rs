@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::Field;
@@ -93,6 +93,19 @@ impl RoutineInterpreter<'_> {
         rows: usize,
     ) -> Result<Option<Datum>, SqlError> {
         let prepared = self.prepare(frame, sql)?;
+        self.compute(frame, sql, &prepared, rows)?
+            .map(|(values, result)| Datum::new(&values, result.clone()))
+            .transpose()
+    }
+
+    /// The values of a compiled expression, with structs for records, and their type.
+    pub(crate) fn compute<'p>(
+        &self,
+        frame: &CallFrame,
+        sql: &Sql,
+        prepared: &'p PreparedSql,
+        rows: usize,
+    ) -> Result<Option<(ArrayRef, &'p Type)>, SqlError> {
         let Some(compiled) = prepared.compiled.get_or_init(|| self.compile(sql, &prepared.scope)) else {
             return Ok(None);
         };
@@ -102,7 +115,7 @@ impl RoutineInterpreter<'_> {
         match compiled.expr.evaluate(&input).map_err(SqlError::from) {
             // Some functions take only constants for some of their arguments.
             Err(error) if [INTERNAL_ERROR, FEATURE_NOT_SUPPORTED].contains(&error.sqlstate.as_str()) => Ok(None),
-            values => Datum::new(&values?.into_array(rows)?, compiled.result.clone()).map(Some),
+            values => Ok(Some((values?.into_array(rows)?, &compiled.result))),
         }
     }
 

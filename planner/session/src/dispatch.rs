@@ -196,7 +196,10 @@ impl Session {
     ) -> Result<Described, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
-            Statement::Query(query) | Statement::HypertableQuery { query, .. } => {
+            Statement::HypertableQuery { query, .. } => {
+                RoutineExecutor::new(self).describe_hypertable_query(query, known).await?
+            }
+            Statement::Query(query) => {
                 let (parameters, columns) = self.describe_prepared(query, known).await?;
                 (parameters, Some(columns))
             }

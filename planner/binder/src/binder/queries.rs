@@ -66,6 +66,9 @@ impl Binder<'_> {
             binder.distinct(body.as_select().and_then(|select| select.distinct.as_ref()))?;
             binder.limit(clauses.limit, clauses.fetch)?;
             binder.check_groups()?;
+            if binder.expects_lone_call && binder.levels.len() == 1 {
+                return Ok(());
+            }
             check_effects(&binder.level().query)
         })?;
         if clauses.locks.is_empty() || self.statement.is_none() { Ok(query) } else { self.locked(query, clauses.locks) }

@@ -16,6 +16,8 @@ use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_proto::SqlType;
 
 use super::executor::{RoutineExecutor, interpreter};
+use crate::dispatch::{Described, or_texts};
+use crate::query::learn_of;
 
 impl RoutineExecutor<'_> {
     /// Runs a query that may consist of one such call.
@@ -26,8 +28,8 @@ impl RoutineExecutor<'_> {
     ) -> Result<Outcome, SqlError> {
         let cancel = self.session.code.cancel();
         let catalog = self.session.catalog_now(&cancel).await?;
-        let bound = self.session.planning(&catalog).with_parameters(parameters).bind(&*query.tree()?)?;
-        let Some(LoneCall { call, arguments, result }) = LoneCall::find(&bound) else {
+        let bound = self.session.planning(&catalog).with_parameters(parameters).bind_lone_call(query)?;
+        let Some(LoneCall { call, arguments, result }) = bound else {
             return self.session.select(query, parameters, &cancel).await;
         };
         let Candidate { callee, places } = Candidate::of_call(&call)?;
@@ -50,6 +52,24 @@ impl RoutineExecutor<'_> {
         // A call that has committed must not be reported as canceled.
         let cancel = if self.session.is_in_transaction() { cancel } else { Default::default() };
         self.start_query(&result, &catalog, &StoredRows::default().with_input(in_memory(&rows)?), &cancel).await
+    }
+
+    pub(crate) async fn describe_hypertable_query(
+        &mut self,
+        query: &Query,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let described = self.session.describing(|session, catalog| {
+            let planning = session.planning(catalog).with_types(known);
+            let planned = match planning.bind_lone_call(query)? {
+                Some(lone) => planning.output(&lone.result, &StoredRows::default())?,
+                None => planning.query(&*query.tree()?)?,
+            };
+            let mut known = known.to_vec();
+            learn_of(&planning, &mut known);
+            Ok((or_texts(known), Some(planned.columns)))
+        });
+        described.await
     }
 
     /// Makes a call for a plan.

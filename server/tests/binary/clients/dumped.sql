@@ -46,6 +46,8 @@ SELECT add_retention_policy('readings', INTERVAL '100 years', initial_start => '
 SELECT add_continuous_aggregate_policy('daily', INTERVAL '3 days', NULL, INTERVAL '1 hour');
 SELECT alter_job(1002, scheduled => false, max_retries => 3, job_name => 'it''s recent');
 SELECT add_continuous_aggregate_policy('daily', INTERVAL '9 days', INTERVAL '3 days', INTERVAL '1 day', initial_start => '2100-01-01Z');
+CREATE FUNCTION app.head(VARIADIC items anycompatiblearray) RETURNS anycompatible LANGUAGE sql AS 'SELECT items[1]';
+CREATE PROCEDURE app.browse(INOUT c refcursor) LANGUAGE plpgsql AS $$ BEGIN OPEN c FOR SELECT app.head(1, 2); END $$;
 CREATE FUNCTION app.tick() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT 1::bigint';
 SELECT set_integer_now_func('app."It''s"', 'app.tick');
 SELECT add_retention_policy('app."It''s"', 500);

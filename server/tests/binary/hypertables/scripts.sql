@@ -159,3 +159,25 @@ CREATE FUNCTION cutoff() RETURNS timestamptz STABLE RETURN now();
 SELECT count(*) FROM timescaledb_information.hypertables h, drop_chunks(h.hypertable_name, older_than => cutoff())
 WHERE h.hypertable_name = 'o1';
 --> 0
+
+-- Arguments mean the same whether they are constants, parameters or variables, and LIMIT limits the calls.
+DO $$ BEGIN FOR i IN 1..6 LOOP EXECUTE format('CREATE TABLE arg%s (time timestamptz NOT NULL, k int)', i); END LOOP; END $$;
+SELECT create_hypertable(t, 'time', chunk_time_interval => '3600') FROM unnest(ARRAY['arg1', 'arg2']) t ORDER BY t LIMIT 1;
+PREPARE partition_by AS SELECT created FROM create_hypertable($1, by_range($2, $3));
+EXECUTE partition_by('arg3', 'time', '86400000000');
+DO $$ DECLARE t oid := 'arg4'::regclass; width interval := '1 month'; r record; BEGIN r := create_hypertable(t, 'time', chunk_time_interval := width); PERFORM add_dimension(r.table_name, by_hash('k', 3::int8)); END $$;
+SELECT to_jsonb(c) -> 'created' FROM create_hypertable('arg5', 'time', number_partitions => 2, partitioning_column => 'k') c;
+--> true
+SELECT hypertable_id / 0 FROM create_hypertable('arg6', 'time');
+--> error 22012
+SELECT create_hypertable('arg6', 'time', partitioning_func => 'f');
+--> error 0A000
+SELECT create_hypertable('arg6', 'time', nonsense => 1);
+--> error 42883
+SELECT create_hypertable('arg6', 'time', 'k', 0);
+--> error 22023
+SELECT add_dimension('arg1', 'k');
+--> error 22023
+SELECT hypertable_name, coalesce(time_interval::text, num_partitions::text)
+FROM timescaledb_information.dimensions WHERE hypertable_name LIKE 'arg_' ORDER BY 1, 2;
+--> arg1|01:00:00; arg3|1 day; arg4|3; arg4|30 days; arg5|2; arg5|7 days

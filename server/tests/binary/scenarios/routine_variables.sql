@@ -65,3 +65,8 @@ SELECT count(*) FROM t WHERE a <= k AND a > 0 AND b IS NOT NULL;
 --> error 42703
 DO $$ DECLARE x text := 'x'; BEGIN FOR i IN 11..13 LOOP INSERT INTO t VALUES (i, x); INSERT INTO t VALUES (-i, x || i); INSERT INTO t VALUES (length(x), i); END LOOP; END $$;
 SELECT * FROM t;
+
+-- A record that is not assigned yet is NULL.
+DO $$ DECLARE r record; previous record; BEGIN SELECT 1 AS a INTO r; ASSERT r IS DISTINCT FROM previous AND to_jsonb(previous) IS NULL; END $$;
+-- Unlike in PostgreSQL, a record is also a string where nothing else fits.
+--! DO $$ DECLARE r t := (1, 'x'); BEGIN ASSERT length(r) = 5 AND r LIKE '(1,%'; END $$;
