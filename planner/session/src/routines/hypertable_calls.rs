@@ -2,6 +2,7 @@
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
+use futures::stream;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -18,6 +19,7 @@ use meridian_proto::SqlType;
 use super::executor::{RoutineExecutor, interpreter};
 use crate::dispatch::{Described, or_texts};
 use crate::query::learn_of;
+use crate::stream::{collect, ready_within};
 
 impl RoutineExecutor<'_> {
     /// Runs a query that may consist of one such call.
@@ -51,7 +53,15 @@ impl RoutineExecutor<'_> {
         let rows = RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>, SqlError>>()?)?;
         // A call that has committed must not be reported as canceled.
         let cancel = if self.session.is_in_transaction() { cancel } else { Default::default() };
-        self.start_query(&result, &catalog, &StoredRows::default().with_input(in_memory(&rows)?), &cancel).await
+        let stored = StoredRows::default().with_input(in_memory(&rows)?);
+        let mut outcome = self.start_query(&result, &catalog, &stored, &cancel).await?;
+        // An error in the result must come before the commit, so that it undoes the calls.
+        if let Outcome::Rows { schema, rows, .. } = &mut outcome {
+            let (all, memory) =
+                collect(std::mem::replace(rows, Box::pin(stream::empty())), schema, &self.session.gateway).await?;
+            *rows = ready_within(all, memory);
+        }
+        Ok(outcome)
     }
 
     pub(crate) async fn describe_hypertable_query(
