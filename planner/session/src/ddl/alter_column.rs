@@ -28,9 +28,9 @@ use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use super::constraints::referring;
 use super::create_table::{relation_name, sequence_for};
 use super::{column_mut, named_column};
+use crate::dml::table_keys::referring;
 use crate::session::Session;
 use crate::transaction::pending_ddl::sequence_owner;
 
@@ -275,7 +275,7 @@ impl Session {
         self.store_columns(table.id, cancel).await?;
         let update =
             backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
-        Box::pin(self.write(&update, &[], cancel)).await.map(drop)
+        Box::pin(self.dml().write(&update, &[], cancel)).await.map(drop)
     }
 }
 

@@ -207,9 +207,14 @@ impl Session {
         self.code.detach_host(&stop);
         let planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
         self.code.attach_host();
-        let PlannedQuery { columns, plan, .. } = planned?;
-        let schema = plan.schema();
-        let source = start(plan, &self.gateway, &stop)?;
+        let PlannedQuery { columns, plan, locks_rows, .. } = planned?;
+        let (columns, schema, source) = match locks_rows {
+            false => (columns, plan.schema(), start(plan, &self.gateway, &stop)?),
+            true => match Box::pin(self.dml().run_query(query, parameters, cancel)).await? {
+                Outcome::Rows { columns, schema, rows, .. } => (columns, schema, rows),
+                other => return Ok(other),
+            },
+        };
         let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
         let is_committed = self.transaction.is_none();
         if is_committed {

@@ -58,7 +58,7 @@ impl RoutineExecutor<'_> {
                 None
             };
             for target in targets {
-                self.session.end_run(false).await?;
+                self.session.dml().end_run(false).await?;
                 let open = self.session.open_mut()?;
                 let (mark, before) = (open.mark(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));
@@ -115,11 +115,8 @@ impl RoutineExecutor<'_> {
             Statement::Query(_) => true,
             Statement::Change(change) => {
                 let catalog = self.session.current_catalog();
-                change
-                    .tables
-                    .iter()
-                    .filter_map(|(name, _)| catalog.resolve(name))
-                    .any(|table| table.hypertable().is_some())
+                let bound = self.session.planning(&catalog).bind_statement(&change.tree);
+                bound.is_ok_and(|bound| bound.table_uses().any(|used| used.table.hypertable().is_some()))
             }
             _ => false,
         }
