@@ -195,47 +195,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_keyword_that_postgresql_does_not_reserve_is_a_name() {
-        const STATEMENTS: [&str; 12] = [
-            "SELECT @, @ - 1, (@), f(@), @ x, @ \"x\", a[@:@], @.@, NOT @, @ FROM t WHERE @ IN (@) AND @ IS NULL",
-            "SELECT rank() OVER (PARTITION BY @ ORDER BY @ ROWS 1 PRECEDING) FROM t GROUP BY @ ORDER BY @ DESC, @ LIMIT 1",
-            "SELECT 1 FROM t @, (SELECT 1) @ (a), f() @ JOIN u @ ON true, t @ LEFT JOIN u @ USING (@), t @ WHERE true",
-            "WITH x AS (SELECT 1), @ (@) AS (SELECT 1) SELECT @.* FROM @, @.@, (@ JOIN @ ON true)",
-            "INSERT INTO @ AS @ (@) VALUES (1) RETURNING @",
-            "UPDATE @ SET @ = @ WHERE @",
-            "DELETE FROM @ @ USING u @ RETURNING @",
-            "MERGE INTO @ @ USING @ @ ON @ WHEN MATCHED THEN UPDATE SET @ = @",
-            "CREATE TABLE @ (@ int CHECK (@ > 0), CONSTRAINT @ UNIQUE (@))",
-            "CREATE INDEX @ ON @ (@, @ DESC)",
-            "ALTER TABLE @ ADD @ int, ALTER @ SET NOT NULL, DROP @ CASCADE",
-            "TRUNCATE @",
-        ];
-        let categories = include_str!("../../catalog/src/system/keywords.txt");
-        let tree = |template: &str, name: &str| {
-            let text = template.replace('@', name);
-            let tree = format!("{:?}", parse_sql(&text, &tokenize(&text).unwrap()));
-            // The name `interval` gets quotes.
-            tree.replace("Some('\"')", "None")
-        };
-        let mut wrong = Vec::new();
-        for word in sqlparser::keywords::ALL_KEYWORDS.iter().map(|word| word.to_lowercase()) {
-            let category = categories.split_whitespace().find_map(|entry| entry.strip_prefix(&word)?.strip_prefix(':'));
-            if word.contains('-') || category.is_some_and(|category| category.starts_with(['R', 'T'])) {
-                continue;
-            }
-            let label = category.is_none_or(|category| !category.ends_with('!')).then_some("SELECT 1 @, f(x) @ FROM t");
-            // A name of the same length gives the same spans.
-            let plain = "q".repeat(word.len());
-            for template in STATEMENTS.into_iter().chain(label) {
-                let expected = tree(template, &plain).replace(&plain, &word);
-                assert!(expected.starts_with("Ok"), "{expected}");
-                wrong.extend((tree(template, &word) != expected).then(|| template.replace('@', &word)));
-            }
-        }
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    }
-
-    #[test]
     fn stored_queries_keep_their_meaning() {
         let alias_of = |query: Arc<ast::Query>| match &query.body.as_select().unwrap().from[0].relation {
             ast::TableFactor::Table { alias, .. } => alias.as_ref().map(|alias| alias.name.value.clone()),

@@ -52,15 +52,19 @@ fn parsed(statement: &str, name: &str) -> String {
     tree.replace("Some('\"')", "None")
 }
 
+/// The words that PostgreSQL does not allow in a place, by the categories of `pg_get_keywords()`.
 fn excluded_words(place: &str) -> impl Iterator<Item = &'static str> {
-    let categories: &[&str] = match place {
-        "[column]" => &["[reserved]", "[no column]"],
-        "[function]" | "[type]" => &["[reserved]", "[no function or type]"],
-        "[bare label]" => &["[no bare label]"],
+    let categories: &[char] = match place {
+        "[column]" => &['R', 'T'],
+        "[function]" | "[type]" => &['R', 'C'],
+        "[bare label]" => &['!'],
         _ => &[],
     };
-    let lines = headed_lines(include_str!("categories.txt")).filter(|(heading, _)| categories.contains(heading));
-    lines.map(|(_, line)| line).chain((place == "[type]").then_some(BUILT_IN_TYPES)).flat_map(str::split_whitespace)
+    let entries = include_str!("../../../catalog/src/system/keywords.txt").split_whitespace();
+    let excluded =
+        entries.filter_map(|entry| entry.split_once(':')).filter(move |(_, marks)| marks.contains(categories));
+    let types = if place == "[type]" { BUILT_IN_TYPES } else { "" };
+    excluded.map(|(word, _)| word).chain(types.split_whitespace())
 }
 
 fn headed_lines(text: &str) -> impl Iterator<Item = (&str, &str)> {
