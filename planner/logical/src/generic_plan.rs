@@ -443,7 +443,7 @@ impl Lift<'_> {
         }
     }
 
-    /// Whether an operand is a column, or a call or a cast of one. A plan may turn its comparison into one of the column.
+    /// Whether an operand is a column, or a call or a cast of one. A plan may compare the column itself instead.
     fn is_column(&self, expr: &ast::Expr) -> bool {
         let has_column = |argument: &ast::FunctionArg| match argument {
             ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => self.is_column(argument),
