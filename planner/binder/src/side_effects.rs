@@ -1,10 +1,10 @@
 //! Tells which calls can observe one another's side effects.
 
 use crate::registry::{Implementation, Volatility};
-use crate::tree::{Call, Expr, Node};
+use crate::tree::{Aggregate, Call, Expr, Node, Query};
 
 /// The state of a session that a call reads or changes.
-#[derive(PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateAccess {
     /// `nextval`, with its argument if that is a constant.
     Advance(Option<String>),
@@ -16,6 +16,8 @@ pub enum StateAccess {
     ReadClock,
     /// A volatile routine.
     Anything,
+    /// Another built-in function with effects, such as an advisory lock.
+    Other,
 }
 
 impl StateAccess {
@@ -31,7 +33,8 @@ impl StateAccess {
         found
     }
 
-    fn of_call(call: &Call) -> Option<Self> {
+    #[must_use]
+    pub fn of_call(call: &Call) -> Option<Self> {
         Some(match (&call.function.implementation, call.function.volatility) {
             (Implementation::Routine(_), Volatility::Effects) if call.function.schema.is_some() => Self::Anything,
             // A stable routine reads tables at the snapshot of its statement.
@@ -45,6 +48,7 @@ impl StateAccess {
                 "current_setting" => Self::ReadSetting,
                 "pg_sleep" => Self::Sleep,
                 "clock_timestamp" => Self::ReadClock,
+                _ if call.function.volatility == Volatility::Effects => Self::Other,
                 _ => return None,
             },
         })
@@ -58,15 +62,57 @@ impl StateAccess {
         all.iter().enumerate().any(affects_another)
     }
 
+    /// The accesses that calls in other clauses can observe, and those that a LIMIT must stop.
+    #[must_use]
+    pub fn across_clauses(statement: &Query) -> Vec<Self> {
+        let (mut seen, mut found) = (Vec::<Self>::new(), Vec::<Self>::new());
+        let add = |list: &mut Vec<Self>, access: &Self| list.extend((!list.contains(access)).then(|| access.clone()));
+        statement.visit(&mut |query| {
+            if query.limit.is_some() && query.order.is_empty() {
+                let accesses = query.condition.iter().flat_map(Self::within);
+                accesses.filter(|access| !access.is_ambient()).for_each(|access| add(&mut found, &access));
+            }
+            for clause in clauses_of(query) {
+                let own: Vec<Self> = clause.into_iter().flat_map(Self::within).collect();
+                for (one, other) in own.iter().flat_map(|one| seen.iter().map(move |other| (one, other))) {
+                    if one.affects_clause(other) || other.affects_clause(one) {
+                        add(&mut found, one);
+                        add(&mut found, other);
+                    }
+                }
+                own.iter().for_each(|access| add(&mut seen, access));
+            }
+        });
+        found
+    }
+
+    /// A condition on a setting or the clock must still prune beside a routine, which is volatile by default.
+    fn affects_clause(&self, other: &Self) -> bool {
+        self.affects(other) && !(*self == Self::Anything && other.is_ambient())
+    }
+
+    fn is_ambient(&self) -> bool {
+        matches!(self, Self::ReadSetting | Self::ReadClock)
+    }
+
     fn affects(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Advance(Some(one)), Self::Advance(Some(other))) => one == other,
             (Self::Advance(_) | Self::SetSequence, Self::Advance(_) | Self::ReadSequence) => true,
             (Self::SetSetting, Self::ReadSetting) | (Self::Sleep, Self::ReadClock) => true,
-            (Self::Anything, other) => !matches!(other, Self::Sleep),
+            (Self::Anything, other) => !matches!(other, Self::Sleep | Self::Other),
             _ => false,
         }
     }
+}
+
+/// The expressions of a level, in the groups that are evaluated together.
+fn clauses_of(query: &Query) -> Vec<Vec<&Expr>> {
+    let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
+    let terms = [&query.condition, &query.having].into_iter().flatten().flat_map(Expr::terms);
+    let calls = query.aggregates.iter().chain(query.windows.iter().map(|window| &window.function));
+    let single = terms.chain(keys).chain(calls.flat_map(Aggregate::expressions)).map(|expr| vec![expr]);
+    single.chain([query.targets.iter().filter(|target| !keys.contains(target)).collect()]).collect()
 }
 
 fn constant_name(sequence: &Expr) -> Option<String> {

@@ -186,6 +186,11 @@ impl Session {
         settings.describe("max_connections", connections_max.to_string());
     }
 
+    /// Keeps decimals in results, for a client that gets Arrow.
+    pub fn keep_decimals(&self) {
+        self.settings().keeps_decimals = true;
+    }
+
     /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
     pub fn begin_statement(&self, query: Option<&str>) {
         self.log_duration();
@@ -406,5 +411,15 @@ impl Session {
         if open.is_none() {
             self.gateway.locks.end(self.pid, true);
         }
+    }
+
+    /// Fails with the error, or turns it into a notice for IF EXISTS and IF NOT EXISTS.
+    pub(crate) fn skip_if(&mut self, is_allowed: bool, error: SqlError) -> Result<(), SqlError> {
+        if !is_allowed {
+            return Err(error);
+        }
+        let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { SUCCESSFUL_COMPLETION };
+        self.notice("NOTICE", sqlstate, format!("{}, skipping", error.message));
+        Ok(())
     }
 }

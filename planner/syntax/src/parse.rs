@@ -15,7 +15,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::calls::procedure_call;
 use crate::current_database::written_databases;
 use crate::dialect::Postgres;
-use crate::foreign_clauses::{check_clauses, ignore_row_locks};
+use crate::foreign_clauses::check_clauses;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
 use crate::printing::sql_text;
@@ -230,7 +230,7 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             _ => return Err(cursor.error()),
         };
         ignore(&[(*unlogged, "UNLOGGED")]);
-        ignore_row_locks(&query);
+
         let table = create_table::placed(object_name(&parts.into())?, *temporary)?;
         let mut query = *query;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
@@ -548,8 +548,15 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         SetValue::Default
     } else if cursor.eat_word("interval") {
         let text = cursor.string().ok_or_else(|| cursor.error())?;
-        let _ = cursor.eat_words(&["hour", "to", "minute"]) || cursor.eat_word("hour");
-        SetValue::Value(hours_east(&text).map_or(text, |hours| hours.to_string()))
+        let number = text.trim().parse::<f64>().ok();
+        let hours = if cursor.eat_word("minute") || cursor.eat_words(&["hour", "to", "minute"]) {
+            hours_east(&text).or(number.map(|minutes| minutes.trunc() / 60.0))
+        } else if cursor.eat_word("hour") {
+            hours_east(&text).or(number).map(f64::trunc)
+        } else {
+            hours_east(&text)
+        };
+        SetValue::Value(hours.map_or(text, |hours| hours.to_string()))
     } else {
         set_value(cursor)?
     };
@@ -778,7 +785,7 @@ mod tests {
         let nested = |open: &str, close: &str| format!("select {}1{}", open.repeat(40), close.repeat(40));
         assert!(parse(&nested("abs(", ")")).is_ok());
         assert!(parse(&nested("greatest(1, ", ", 2)")).is_ok());
-        let deep = format!("select {}true", "not (".repeat(200));
+        let deep = format!("select {}true", "not (".repeat(5000));
         assert_eq!(refusal(&deep).0, "54001");
     }
 

@@ -1,11 +1,13 @@
 //! DataFusion evaluates one call for a whole batch, and then the next. Calls that can observe one another's side
 //! effects are compiled into one function instead, which evaluates them row by row and from left to right.
+//! Such calls in different clauses are marked, so that their operators get one row at a time.
 
-use datafusion::logical_expr::{LogicalPlan, lit};
+use datafusion::logical_expr::{LogicalPlan, Operator, lit};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Query};
+use meridian_planner_binder::tree::{self, Call, Query};
 
+use super::value::joined;
 use super::{Lowering, Result, Value};
 
 impl Lowering<'_> {
@@ -35,6 +37,22 @@ impl Lowering<'_> {
             values[position] = self.field(rows.columns[0].clone(), field)?;
         }
         Ok(rows.plan)
+    }
+
+    /// Marks the value of a call that must keep step with other operators.
+    pub(super) fn interleave(&mut self, call: &Call, value: Value) -> Result<Value> {
+        let is_marked = self.interleaved.iter().any(|access| StateAccess::of_call(call).as_ref() == Some(access));
+        if is_marked { self.on_single_rows(value) } else { Ok(value) }
+    }
+
+    /// Like [`Self::value`], for a condition whose terms the optimizer may part.
+    pub(super) fn ordered_condition(&mut self, condition: &tree::Expr) -> Result<Value> {
+        let terms = condition.terms();
+        if !terms.iter().any(|term| StateAccess::interfere(&StateAccess::within(term))) {
+            return self.value(condition);
+        }
+        let terms = terms.into_iter().map(|term| Ok(self.ordered_value(term)?.expr));
+        Ok(Value::flag(joined(terms.collect::<Result<_>>()?, Operator::And)))
     }
 
     /// Like [`Self::value`], for a term of WHERE or an argument of an aggregate.

@@ -2,6 +2,7 @@
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
+use futures::stream;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
@@ -16,6 +17,9 @@ use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_proto::SqlType;
 
 use super::executor::{RoutineExecutor, interpreter};
+use crate::dispatch::{Described, or_texts};
+use crate::query::learn_of;
+use crate::stream::{collect, ready_within};
 
 impl RoutineExecutor<'_> {
     /// Runs a query that may consist of one such call.
@@ -26,8 +30,8 @@ impl RoutineExecutor<'_> {
     ) -> Result<Outcome, SqlError> {
         let cancel = self.session.code.cancel();
         let catalog = self.session.catalog_now(&cancel).await?;
-        let bound = self.session.planning(&catalog).with_parameters(parameters).bind(&*query.tree()?)?;
-        let Some(LoneCall { call, arguments, result }) = LoneCall::find(&bound) else {
+        let bound = self.session.planning(&catalog).with_parameters(parameters).bind_lone_call(query)?;
+        let Some(LoneCall { call, arguments, result }) = bound else {
             return self.session.select(query, parameters, &cancel).await;
         };
         let Candidate { callee, places } = Candidate::of_call(&call)?;
@@ -49,7 +53,33 @@ impl RoutineExecutor<'_> {
         let rows = RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>, SqlError>>()?)?;
         // A call that has committed must not be reported as canceled.
         let cancel = if self.session.is_in_transaction() { cancel } else { Default::default() };
-        self.start_query(&result, &catalog, &StoredRows::default().with_input(in_memory(&rows)?), &cancel).await
+        let stored = StoredRows::default().with_input(in_memory(&rows)?);
+        let mut outcome = self.start_query(&result, &catalog, &stored, &cancel).await?;
+        // An error in the result must come before the commit, so that it undoes the calls.
+        if let Outcome::Rows { schema, rows, .. } = &mut outcome {
+            let (all, memory) =
+                collect(std::mem::replace(rows, Box::pin(stream::empty())), schema, &self.session.gateway).await?;
+            *rows = ready_within(all, memory);
+        }
+        Ok(outcome)
+    }
+
+    pub(crate) async fn describe_hypertable_query(
+        &mut self,
+        query: &Query,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let described = self.session.describing(|session, catalog| {
+            let planning = session.planning(catalog).with_types(known);
+            let planned = match planning.bind_lone_call(query)? {
+                Some(lone) => planning.output(&lone.result, &StoredRows::default())?,
+                None => planning.query(&*query.tree()?)?,
+            };
+            let mut known = known.to_vec();
+            learn_of(&planning, &mut known);
+            Ok((or_texts(known), Some(planned.columns)))
+        });
+        described.await
     }
 
     /// Makes a call for a plan.
