@@ -74,9 +74,14 @@ fn a_rule_that_is_not_understood_stops_the_start() {
     let rules = directory.path().join("rules");
     let mut node = start(&rules);
     node.stop();
+    replace(&directory.path().join("empty"), "# nobody");
     for (rule, reason) in [
         ("host all @absent all reject", "cannot read"),
         ("host all @rules all reject", "levels deep"),
+        ("host all @empty all reject", "is empty"),
+        ("host @empty all all scram-sha-256", "is empty"),
+        ("host all all 0x7f000001 reject", "no address"),
+        ("host all all 127.0.0.0X1 reject", "no address"),
         ("host all /^guest all reject", "regular expression"),
         ("host all \"guest all reject", "not closed"),
         ("host all all 127.0.0.256 reject", "no address"),

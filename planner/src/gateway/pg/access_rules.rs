@@ -148,6 +148,7 @@ fn rule(fields: &[Field]) -> Result<Option<Rule>, String> {
     let [_, databases, users, rest @ ..] = fields else {
         return Err("a rule has a type, databases, users, an address and a method".to_owned());
     };
+    let is_for_nobody = databases.is_empty() || users.is_empty();
     let databases = databases.iter().map(Databases::parse).collect::<Result<_, _>>()?;
     let users = users.iter().map(Users::parse).collect::<Result<_, _>>()?;
     let mut rest = rest.iter();
@@ -155,6 +156,10 @@ fn rule(fields: &[Field]) -> Result<Option<Rule>, String> {
     let method = single(rest.next(), "method")?;
     let options: Vec<&str> = rest.flatten().map(|option| option.text.as_str()).collect();
     let (method, certificate) = proof(&method.text, &options)?;
+    // A list that was emptied by mistake must lift no restriction. One that was emptied to end trust takes effect.
+    if is_for_nobody && (method, certificate) != (Method::Trust, Certificate::Ignored) {
+        return Err("an included file of databases or users is empty; remove the rule".to_owned());
+    }
     Ok(Some(Rule { tls, databases, users, network, method, certificate }))
 }
 

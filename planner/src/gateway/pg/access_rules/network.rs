@@ -52,10 +52,13 @@ impl Network {
     }
 }
 
-/// A mistyped address, such as `10.0.0.256` or `10.*`, is no name: its rule would never apply.
+/// A mistyped address, such as `10.0.0.256`, `10.*` or `0x7f000001`, is no name: its rule would never apply.
 fn is_host_name(text: &str) -> bool {
+    let last = text.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
+    let is_hexadecimal = last.strip_prefix("0x").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_hexdigit()));
     text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
-        && text.rsplit('.').next().is_some_and(|last| last.contains(|letter: char| letter.is_ascii_alphabetic()))
+        && last.contains(|letter: char| letter.is_ascii_alphabetic())
+        && !is_hexadecimal
 }
 
 fn prefix(text: &str) -> Option<Network> {
