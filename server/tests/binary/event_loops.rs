@@ -112,6 +112,27 @@ async fn a_new_directory_gets_shards_by_the_cpu_quota_and_a_used_one_keeps_its_o
     check_rows(&used).await;
 }
 
+#[tokio::test]
+#[ignore = "second suite: needs io_uring, unshare and mount"]
+async fn shards_run_on_io_uring_also_where_they_cannot_be_pinned() {
+    let restrictions: [fn(Command) -> Command; 3] = [
+        |command| command,
+        |command| in_namespace(&command, "mount -t tmpfs none /sys/devices/system/cpu"),
+        |command| filtered(command, &[(libc::SYS_sched_setaffinity, None)], failure(libc::EPERM)),
+    ];
+    for restrict in restrictions {
+        let (_directory, mut node) = new_node("auto");
+        // Shards are pinned if there is one for each core.
+        node.spec_mut().flags.retain(|flag| !flag.starts_with("--shards"));
+        node.run_command(restrict(node.command()));
+        node.wait_ready();
+        load_rows(&node).await;
+        check_rows(&node).await;
+        node.assert_no_panic();
+        assert!(node.log().contains("run on io_uring"), "{}", node.log());
+    }
+}
+
 fn new_node(event_loop: &str) -> (TempDir, Node) {
     let directory = tempfile::tempdir().unwrap();
     let flags = ["--shards=2", "--set=data.wal_file=1MiB", &format!("--set=data.event_loop={event_loop}")]

@@ -19,7 +19,7 @@ pub async fn prepare_directory(directory: &Path) -> Result<(), DiskError> {
     let path = directory.join(PROBE_NAME);
     let (parent, probe) = (directory.to_owned(), path.clone());
     let created = run_blocking(move || fs::create_dir_all(parent).and_then(|()| fs::write(probe, [0; BLOCK_BYTES])));
-    created.await.map_err(|error| DiskError::of("make", directory, error))?;
+    created.await.map_err(|error| DiskError::of("write a file in", directory, error))?;
     let file = DmaFile::open(&path).await.map_err(|error| DiskError::of("open", &path, os_error(error)))?;
     let read = file.read_at_aligned(0, BLOCK_BYTES).await;
     let _ = file.close().await;

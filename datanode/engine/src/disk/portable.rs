@@ -47,7 +47,7 @@ impl PortableDisk {
             reads: IoThreads::new("disk-reads", READ_THREADS_MAX),
             writes: IoThreads::new("disk-writes", WRITE_THREADS_MAX),
             names,
-            is_direct: probed.map_err(|error| DiskError::of("make", directory, error))?,
+            is_direct: probed.map_err(|error| DiskError::of("write a file in", directory, error))?,
         })
     }
 }

@@ -70,15 +70,15 @@ impl EventLoop {
     /// # Errors
     /// One line that says what to change, if io_uring was demanded and cannot be used.
     pub fn create(choice: LoopChoice, directory: Option<&Path>, core: Option<usize>) -> Result<Self, String> {
+        let core = core.filter(|core| {
+            pin_thread(*core).inspect_err(|error| tracing::debug!(%error, "the shard is not pinned to a core")).is_ok()
+        });
         let fallback_reason = match (choice != LoopChoice::Portable).then(|| create_glommio(directory, core)) {
             Some(Ok(executor)) => return Ok(Self::IoUring(Box::new(executor))),
             Some(Err(reason)) if choice == LoopChoice::IoUring => return Err(reason),
             Some(Err(reason)) => Some(reason),
             None => None,
         };
-        if let Some(Err(error)) = core.map(pin_thread) {
-            tracing::debug!(%error, "the shard is not pinned to a core");
-        }
         Ok(Self::Portable { fallback_reason })
     }
 
@@ -104,6 +104,8 @@ fn create_glommio(directory: Option<&Path>, core: Option<usize>) -> Result<Local
     directory.map_or(Ok(()), probe_directory)?;
     let _creating = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
     probe_io_uring()?;
+    // glommio panics if it is given a core and cannot read the processors' topology.
+    let core = core.filter(|_| catch_silently(glommio::CpuSet::online).is_some_and(|cores| cores.is_ok()));
     let builder = LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
         .name("shard")
         .io_memory(IO_MEMORY_BYTES)
