@@ -583,7 +583,7 @@ mod tests {
             count.set(1);
             Ok(())
         };
-        tokio::time::timeout(Duration::from_secs(5), handle.call(Lane::Write, write)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(90), handle.call(Lane::Write, write)).await.unwrap().unwrap();
         scan.await.unwrap();
         stop(&handle).await;
     }

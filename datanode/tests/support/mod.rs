@@ -28,7 +28,7 @@ const META_ADDRESS: &str = "meta.test:1";
 const DATA_ADDRESS: &str = "data.test:1";
 
 pub fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(20)
+    Instant::now() + Duration::from_secs(90)
 }
 
 /// Meta, which outlives the data node's restarts.

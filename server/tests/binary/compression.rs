@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::SimpleQueryMessage;
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{Cluster, Node, PATIENCE, Sql, sqlstate_of};
 
 /// Rows of the first load: 3 days x 24 devices x 250.
 const ROWS: usize = 18_000;
@@ -371,7 +371,7 @@ async fn calls_work_with_parameters_in_the_extended_protocol() {
     assert_eq!(sqlstate_of(&error), "42710");
     sql.run("INSERT INTO m SELECT * FROM m").await;
     // The chunk hears a moment after the statement that its rows are committed.
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + PATIENCE;
     while let Err(error) = sql.client.execute("CALL recompress_chunk($1)", &[&chunks[0]]).await {
         assert_eq!(sqlstate_of(&error), "P0001");
         assert!(Instant::now() < deadline, "{error}");

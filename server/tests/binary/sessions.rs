@@ -48,8 +48,10 @@ async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
     other.run("CREATE TABLE t (v int)").await;
     let sql = node.connect().await;
     sql.run("SET idle_in_transaction_session_timeout = '500ms'").await;
+    let started = Instant::now();
     sql.run("BEGIN; INSERT INTO t VALUES (1)").await;
-    assert!(ended_after(&sql).await >= Duration::from_millis(400));
+    ended_after(&sql).await;
+    assert!(started.elapsed() >= Duration::from_millis(500));
     assert_eq!(other.one("SELECT count(*) FROM t").await, "0");
 
     // It does not count outside of a transaction, nor while a statement runs.
@@ -57,9 +59,8 @@ async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
     sql.run("SET idle_in_transaction_session_timeout = '300ms'").await;
     let kept = tokio::time::timeout(Duration::from_millis(900), ended_after(&sql)).await;
     assert!(kept.is_err(), "ended outside of a transaction");
-    sql.run("BEGIN").await;
-    sql.run("SELECT count(*) FROM generate_series(1, 3000000) AS a(n) WHERE n % 3 = 1").await;
-    sql.run("COMMIT").await;
+    // The three are pipelined, so the session never waits for its client.
+    tokio::join!(sql.run("BEGIN"), sql.run("SELECT pg_sleep(0.9)"), sql.run("COMMIT"));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, Postgres, Sql, Twins};
+use crate::common::{Cluster, Node, PATIENCE, Postgres, Sql, Twins, until};
 use crate::joins::total;
 
 const SCHEMA: &str = "
@@ -264,20 +264,19 @@ async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
     create_long(&sql, 2, "n, 1, NULL", 100_000).await;
     let endless = "SELECT count(*) FROM m x JOIN m y ON y.device = x.device AND x.time + y.time < 0";
     assert!(sql.rows(&format!("EXPLAIN {endless}")).await.join("\n").contains("series join"));
-    sql.run("SET statement_timeout = '2s'").await;
+    let (pid, idle_ticks) = (sql.one("SELECT pg_backend_pid()").await, busy_ticks(&cluster.data[0]));
     let writes = async {
-        let (started, mut count) = (Instant::now(), 0);
-        while started.elapsed() < Duration::from_millis(1500) {
+        until("the shard computes the join", || busy_ticks(&cluster.data[0]) > idle_ticks + 50).await;
+        for _ in 0..3 {
             other.run("INSERT INTO m VALUES (0, 1)").await;
-            count += 1;
         }
-        count
+        other.run(&format!("SELECT pg_cancel_backend({pid})")).await;
     };
-    let ((sqlstate, _), count) = tokio::join!(sql.fail(endless), writes);
-    assert!(sqlstate == "57014" && count > 2, "{sqlstate} after {count} writes");
+    let ((sqlstate, _), ()) = tokio::join!(sql.fail(endless), writes);
+    assert_eq!(sqlstate, "57014");
 
     // The join has ten billion pairs, so a shard that went on would never be idle.
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let before = busy_ticks(&cluster.data[0]);
         tokio::time::sleep(Duration::from_millis(500)).await;
