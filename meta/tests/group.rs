@@ -744,3 +744,29 @@ async fn a_cluster_begins_with_its_replication_factor() {
     );
     lab.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_joins_during_creation_does_not_get_the_founders_id() {
+    for _ in 0..5 {
+        let mut founder = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+        founder.start().await;
+        let lab = Lab { nodes: vec![founder] };
+        let address = free_address().await;
+        let node = JoinNode { role: NodeRole::Data, name: "dn1".to_owned(), address, sql_address: None, shards: 1 };
+        let request = wire::JoinRequest {
+            node: Some(node.into()),
+            wire_version: WIRE_VERSION,
+            release: Some(Release::own().clone().into()),
+            ..wire::JoinRequest::default()
+        };
+        let (mut client, deadline, mut id) = (lab.raw(0), deadline(), 0);
+        while id == 0 {
+            assert!(Instant::now() < deadline, "the node is not admitted");
+            id = client.join(request.clone()).await.map_or(0, |response| response.into_inner().node);
+        }
+        assert_eq!((id, lab.nodes[0].ready().await), (2, NodeId(1)));
+        for mut node in lab.nodes {
+            node.stop().await;
+        }
+    }
+}

@@ -17,6 +17,10 @@ const LOOK: Duration = Duration::from_millis(50);
 impl Running {
     /// Answers the node's id. If another member leads, returns its address.
     pub(super) async fn admit(&self, join: JoinNode) -> Result<Result<Reply, String>, Refusal> {
+        // A new group has a leader before its first entry, which gives the founder the id that it already uses.
+        if !self.group.read(|state| state.catalog.gave_node_id(NodeId(1))) {
+            return Err(Refusal::Unavailable("the cluster is still being created".to_owned()));
+        }
         let namesake = self.group.read(|state| state.catalog.namesake(&join).cloned());
         let Some(old) = namesake.filter(|old| old.role == NodeRole::Data && old.incarnation > Incarnation(0)) else {
             return self.command(Command::JoinNode(join)).await;
