@@ -45,7 +45,12 @@ impl Seeds {
 
     #[must_use]
     pub fn up_to(count: u64) -> Self {
-        Self { range: 0..count, time_max: None }
+        Self::within(0..count)
+    }
+
+    #[must_use]
+    pub fn within(range: Range<u64>) -> Self {
+        Self { range, time_max: None }
     }
 
     fn is_over(&self, seed: u64, begun: Instant) -> bool {

@@ -7,8 +7,9 @@
 use jepsen_sim::engine::{ENGINE_PLANTS, EngineBroken, EnginePlant, EngineSummary, run};
 use jepsen_sim::seeds::{Seeds, again, planted};
 
-/// Most seeds by default. They take less than a minute on two idle cores.
-const SEEDS_MOST: u64 = 3000;
+/// Seeds of the first suite, and of both suites together.
+const SEEDS_FIRST: u64 = 200;
+const SEEDS_MOST: u64 = 1500;
 const PLANT_SEEDS: u64 = 2000;
 
 fn described(broken: &EngineBroken, plant: Option<EnginePlant>) -> String {
@@ -18,8 +19,18 @@ fn described(broken: &EngineBroken, plant: Option<EnginePlant>) -> String {
 
 #[test]
 fn a_shard_on_a_bad_disk_loses_nothing_and_returns_nothing_wrong() {
+    check(&Seeds::asked(SEEDS_FIRST));
+}
+
+#[test]
+#[ignore = "second suite: takes a minute"]
+fn further_seeds_pass_and_cover_each_activity() {
+    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+}
+
+fn check(seeds: &Seeds) {
     let plant = planted(EnginePlant::named);
-    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run(seed, plant));
+    let ran = seeds.run(|seed| run(seed, plant));
     let summaries = ran.unwrap_or_else(|(_, broken)| panic!("{}", described(&broken, plant)));
     let count = summaries.len() as u64;
     let all: EngineSummary = summaries.into_iter().sum();

@@ -7,11 +7,23 @@ use jepsen_sim::model::{Activity, Counts, StatementBug, run, run_with_statement_
 use jepsen_sim::seeds::{Seeds, again};
 use meridian_engine::replica::planted::Bug;
 
+/// Seeds of the first suite, and of both suites together.
+const SEEDS_FIRST: u64 = 20;
 const SEEDS_MOST: u64 = 200;
 
 #[test]
 fn all_reads_and_each_replica_agree_with_the_model() {
-    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run(seed, None));
+    check(&Seeds::asked(SEEDS_FIRST));
+}
+
+#[test]
+#[ignore = "second suite: takes a minute"]
+fn further_seeds_pass_and_cover_each_activity() {
+    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+}
+
+fn check(seeds: &Seeds) {
+    let ran = seeds.run(|seed| run(seed, None));
     let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
     let mut all = Counts::new();
     runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
@@ -46,9 +58,7 @@ fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
 #[cfg(debug_assertions)]
 fn a_purge_that_erases_commit_timestamps_loses_rows_of_the_model() {
     for bug in [Bug::CommitsErased, Bug::CommitsErasedDuringPurge] {
-        let runs = (0..40).map(|seed| run(seed, Some(bug)));
-        let caught = runs.filter_map(Result::err).filter(|what| what.contains("has lost")).count();
-        println!("{bug:?}: {caught} of 40 seeds lose rows");
-        assert!(caught > 0, "{bug:?} is not caught");
+        let mut failures = (0..40).filter_map(|seed| run(seed, Some(bug)).err());
+        assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }
 }

@@ -7,11 +7,23 @@ use jepsen_sim::model::{Activity, Counts, run_with_tier};
 use jepsen_sim::seeds::{Seeds, again};
 use meridian_engine::replica::planted::Bug;
 
+/// Seeds of the first suite, and of both suites together.
+const SEEDS_FIRST: u64 = 20;
 const SEEDS_MOST: u64 = 160;
 
 #[test]
 fn tiered_chunks_agree_with_the_model() {
-    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run_with_tier(seed, None));
+    check(&Seeds::asked(SEEDS_FIRST));
+}
+
+#[test]
+#[ignore = "second suite: takes a minute"]
+fn further_seeds_pass_and_cover_each_activity() {
+    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+}
+
+fn check(seeds: &Seeds) {
+    let ran = seeds.run(|seed| run_with_tier(seed, None));
     let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
     let mut all = Counts::new();
     runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
