@@ -46,6 +46,7 @@ fn the_ways_of_drivers_and_changes_are_measured() {
 }
 
 #[test]
+#[ignore = "second suite: needs pgbench"]
 fn rows_by_key_and_pgbench_are_measured() {
     let node = benches::process::TestNode::start().unwrap();
     let url = node.url();

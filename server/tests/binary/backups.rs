@@ -332,9 +332,8 @@ async fn pg_dump_takes_single_tables() {
 async fn a_backup_of_format_1_is_restored() {
     let (folder, fixture) =
         (Folder::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/fixtures/backup-v1.tar.gz"));
-    let mut unpack = std::process::Command::new("tar");
-    unpack.arg("-xzf").arg(fixture).arg("-C").arg(folder.folder.path());
-    assert_eq!(crate::common::run(unpack).code, Some(0));
+    let archive = flate2::read::GzDecoder::new(std::fs::File::open(fixture).unwrap());
+    tar::Archive::new(archive).unpack(folder.folder.path()).unwrap();
     assert!(folder.is_sound());
     let (restored, fresh) = (Node::start_with(&folder.flags()), Node::start());
     let (sql, expected) = (restored.connect().await, fresh.connect().await);

@@ -15,11 +15,7 @@ fn releases() -> PathBuf {
 
 fn unpack(archive: &Path) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let plain = folder.path().join("data.tar");
-    zstd::stream::copy_decode(File::open(archive).unwrap(), File::create(&plain).unwrap()).unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xf").arg(plain).arg("-C").arg(folder.path());
-    assert_eq!(run(tar).code, Some(0));
+    tar::Archive::new(zstd::Decoder::new(File::open(archive).unwrap()).unwrap()).unpack(folder.path()).unwrap();
     folder
 }
 
