@@ -57,6 +57,13 @@ impl Environment {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
+    /// Sends a notice, unless an equal one is still waiting to be sent.
+    pub fn tell_once(&self, message: String) {
+        if !self.notices.lock().unwrap_or_else(PoisonError::into_inner).contains(&message) {
+            self.tell("NOTICE", message, None);
+        }
+    }
+
     /// The time zone's name in the form that `timezone()` reads; `None` for UTC.
     pub fn zone(&self) -> Option<String> {
         let zone = &self.format.time_zone;

@@ -100,6 +100,10 @@ pub struct NoticeQueue {
 }
 
 impl NoticeQueue {
+    pub(crate) fn contains(&self, message: &str) -> bool {
+        self.notices.iter().any(|notice| notice.message == message)
+    }
+
     /// Adds a notice of our own, which is short.
     pub fn push(&mut self, notice: Notice) {
         if self.notices.len() < NOTICES_MAX {

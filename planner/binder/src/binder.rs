@@ -8,6 +8,7 @@ mod coerce;
 mod literals;
 mod domains;
 mod type_names;
+mod ignored_clauses;
 mod names;
 mod variables;
 mod operators;
@@ -123,6 +124,8 @@ pub struct Binder<'a> {
     views: Views,
     /// Whether `$1` is an argument of a function in SQL.
     is_in_function: bool,
+    /// Whether a default, a check or an index is new, and not one of the catalog.
+    is_defining: bool,
     /// Whether the outermost query runs only if it is a [`LoneCall`].
     expects_lone_call: bool,
     /// The variable that was bound last, if its expression does not tell all about it.
@@ -156,6 +159,7 @@ impl<'a> Binder<'a> {
             levels,
             views,
             is_in_function: false,
+            is_defining: false,
             expects_lone_call: false,
             last_variable: None,
             nesting: Nesting::default(),
@@ -163,6 +167,11 @@ impl<'a> Binder<'a> {
             writes_first_relation: false,
             statement: None,
         }
+    }
+
+    #[must_use]
+    pub fn defining(self) -> Self {
+        Self { is_defining: true, ..self }
     }
 
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {

@@ -36,6 +36,11 @@ pub trait Catalog {
     /// The type that a kernel returns for these arguments; `None` if it refuses them.
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type>;
 
+    /// Tells the client that a clause has no effect.
+    fn note_ignored(&self, _clause: &str) -> Result<()> {
+        Ok(())
+    }
+
     /// Whether the query that is bound is the stored one of a view.
     fn is_in_view(&self) -> bool {
         false

@@ -59,7 +59,7 @@ pub fn print(query: &Query, style: Style, naming: Option<Naming<'_>>) -> String 
     Printer::new(query, style, naming).query(query)
 }
 
-/// The first target of a query over given rows, with all its conversions and with bare names of columns.
+/// The first target of a query over given rows, with all its conversions. A single row has bare names of columns.
 #[must_use]
 pub fn print_value(query: &Query) -> String {
     let mut printer = Printer::new(query, Style::Typed, None);

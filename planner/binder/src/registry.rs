@@ -27,9 +27,9 @@ const TABLES: [&str; 12] = [
     include_str!("registry/extensions.txt"),
 ];
 
-/// Whether a user's routine of this name comes before the built-in one. These names of PostgreSQL's extensions were
-/// free in released versions, and many are everyday words.
-pub(crate) fn yields(name: &str) -> bool {
+/// Whether a user's routine of this name comes before the built-in one. In PostgreSQL these names belong to
+/// extensions. Most were free in released versions, and many are everyday words.
+pub fn yields(name: &str) -> bool {
     static NAMES: LazyLock<HashSet<&str>> =
         LazyLock::new(|| include_str!("registry/yielding.txt").split_whitespace().collect());
     NAMES.contains(name)

@@ -1,7 +1,12 @@
 //! A query that consists of one call of a function that only a session can run, such as `create_hypertable`. The call
 //! is made between two plans. It then needs no transaction around it, and obeys WHERE and LIMIT.
 
+use meridian_planner_syntax::calls::function_name;
+use meridian_planner_syntax::statement::Query as QuerySyntax;
+use meridian_planner_syntax::statements::hypertable::lone_call_names;
+
 use crate::output::{ColumnUse, OutputQuery, columns_of, references};
+use crate::registry;
 use crate::tree::{Call, Expr, Node, Query, Relation, Source};
 use crate::types::Type;
 
@@ -14,6 +19,20 @@ pub struct LoneCall {
 }
 
 impl LoneCall {
+    /// False for a query that cannot be bound as one, whatever the catalog holds. Such a query keeps its cached plan.
+    pub fn is_possible(query: &QuerySyntax) -> bool {
+        let names = query.parsed().into_iter().flat_map(|tree| lone_call_names(tree)).flatten();
+        names.filter_map(function_name).any(|name| registry::find(&name).iter().any(|found| found.runs_in_session()))
+    }
+
+    /// Whether the query can still fail after a call.
+    pub fn needs_transaction(&self) -> bool {
+        let is_computed = |part: &Expr| !matches!(part.node, Node::Column(_) | Node::Row { .. });
+        self.arguments.query.from.is_some()
+            || self.result.query.condition.is_some()
+            || self.result.query.targets.iter().any(|target| target.any(&mut |part, _| is_computed(part)))
+    }
+
     pub(crate) fn find(query: &Query) -> Option<Self> {
         Self::in_from(query).or_else(|| Self::in_select_list(query))
     }

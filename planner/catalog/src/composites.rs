@@ -6,7 +6,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
-use meridian_planner_syntax::statements::domains::types_in;
+use meridian_planner_syntax::type_names::types_in;
 use meridian_planner_syntax::type_names::with_type_renamed;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::SqlType;
@@ -47,23 +47,13 @@ impl StatementCatalog {
         self.namespace_of(&Name { schema: None, name: name.to_owned() }) == Some(namespace)
     }
 
-    /// An expression with the schemas of its users' types, so that it means the same under any search path.
-    #[must_use]
-    pub fn with_type_paths(&self, text: &str) -> String {
-        self.with_types_named(text, |of| Some(qualified(&of.namespace, &of.name)))
-    }
-
-    /// The reverse of [`Self::with_type_paths`], as far as the search path finds the types.
+    /// An expression without the schemas of the types that the search path finds.
     pub(crate) fn with_short_type_names(&self, text: &str) -> String {
-        self.with_types_named(text, |of| self.finds(&of.namespace, &of.name).then(|| quote_identifier(&of.name)))
-    }
-
-    fn with_types_named(&self, text: &str, name_of: impl Fn(&Object) -> Option<String>) -> String {
         let is_built_in =
             |name: &Name| sql_type(&DataType::Custom(vec![Ident::new(&name.name)].into(), Vec::new())).is_ok();
         types_in(text).iter().filter(|name| !is_built_in(name)).fold(text.to_owned(), |text, name| {
-            match self.object(name).filter(|of| of.is_type()).and_then(|of| name_of(&of)) {
-                Some(to) => with_type_renamed(&text, &|other| other == name, &to),
+            match self.object(name).filter(|found| found.is_type() && self.finds(&found.namespace, &found.name)) {
+                Some(found) => with_type_renamed(&text, &|other| other == name, &quote_identifier(&found.name)),
                 None => text,
             }
         })

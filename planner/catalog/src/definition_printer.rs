@@ -9,11 +9,13 @@ use meridian_planner_binder::print::{relation_constants, time_constants};
 use meridian_planner_binder::registry::{Implementation, Volatility};
 use meridian_planner_binder::tree::{Node, Query};
 use meridian_planner_logical::plan::{Assignment, Planning, is_built_in};
+use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::unqualify_expression;
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::qualifying::{SchemaLookup, qualify};
+use meridian_planner_syntax::routines::expressions::parse_code_expression;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::columns::ColumnValue;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
@@ -40,13 +42,13 @@ impl<'a> DefinitionPrinter<'a> {
     /// A view is printed from its bound query, which fixes the meaning of `*` and of bare columns. `reader` binds as
     /// the view's readers will. A query that has no such spelling keeps its written form.
     pub fn view(&self, written: &ast::Query, reader: &Planning<'_>) -> Result<String, SqlError> {
-        let query = self.qualified(written, &self.planning.bind(written)?, None)?;
+        let query = self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?;
         Ok(reader.printed(&self.planning.bind(&query)?, None).unwrap_or_else(|| sql_text(&query)))
     }
 
     /// A query in its written form, as a continuous aggregate needs it.
     pub fn query(&self, written: &ast::Query) -> Result<String, SqlError> {
-        Ok(sql_text(&self.qualified(written, &self.planning.bind(written)?, None)?))
+        Ok(sql_text(&self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?))
     }
 
     /// An expression over the rows of a table. That of a key or a generated column must be immutable.
@@ -59,6 +61,22 @@ impl<'a> DefinitionPrinter<'a> {
             _ => return self.bound_expression(written, &bound, table),
         };
         Err(SqlError::new(INVALID_OBJECT_DEFINITION, message))
+    }
+
+    /// The condition of a trigger or the default of a parameter. One that needs no change keeps its spelling.
+    pub fn code_expression(&self, text: &str, scope: &ExpressionScope) -> Result<String, SqlError> {
+        let written = parse_code_expression(text)?;
+        let bound = self.planning.bind_code_expression(&written, scope);
+        // Released versions let a default name an object that is created later.
+        if let (Err(error), ExpressionScope::Parameter(_)) = (&bound, scope) {
+            self.planning.environment().tell(
+                "WARNING",
+                format!("a parameter's default is not valid: {}", error.message),
+                None,
+            );
+        }
+        let tree = self.qualified(&written, &bound.unwrap_or_default(), DefinitionOwner::Code)?;
+        Ok(if tree == written { text.to_owned() } else { sql_text(&tree) })
     }
 
     /// Gives a column its default or its generation expression.
@@ -87,7 +105,11 @@ impl<'a> DefinitionPrinter<'a> {
                 Ok(ConstraintSpec { name: name.clone(), columns: columns.collect(), kind })
             }
             WrittenConstraint::Index { name, shape, is_unique, nulls_equal } => {
-                shape.included.iter().try_for_each(|column| position_of(table, column).map(drop))?;
+                shape
+                    .included
+                    .iter()
+                    .filter_map(|column| position_of(table, column).err())
+                    .for_each(|error| self.note_invalid_part(&error));
                 let kind = if *is_unique {
                     SpecKind::Key(self.key(shape, *nulls_equal, table)?)
                 } else {
@@ -107,28 +129,35 @@ impl<'a> DefinitionPrinter<'a> {
         Ok(Key { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
     }
 
-    /// An expression of an index that is not unique. It is never evaluated, so it may call functions that are missing.
+    /// An expression of an index that is not unique. It is never evaluated, so it may name objects that are missing.
     fn unevaluated(&self, written: &ast::Expr, table: &Table) -> Result<String, SqlError> {
-        match self.planning.bind_value(written, table, Assignment::to(Clause::IndexExpression, &[])) {
-            Err(error) if error.sqlstate == UNDEFINED_COLUMN => Err(error),
-            bound => self.bound_expression(written, &bound.unwrap_or_default(), table),
-        }
+        let bound = self.planning.bind_value(written, table, Assignment::to(Clause::IndexExpression, &[]));
+        self.bound_expression(
+            written,
+            &bound.inspect_err(|error| self.note_invalid_part(error)).unwrap_or_default(),
+            table,
+        )
+    }
+
+    fn note_invalid_part(&self, error: &SqlError) {
+        self.planning.environment().tell_once(format!("{}, so a part of the index has no effect", error.message));
     }
 
     fn bound_expression(&self, written: &ast::Expr, bound: &Query, table: &Table) -> Result<String, SqlError> {
-        let mut tree = self.qualified(written, bound, Some(table))?;
+        let mut tree = self.qualified(written, bound, DefinitionOwner::Table(table))?;
         unqualify_expression(&mut tree, &table.name, &table.schema);
         Ok(sql_text(&tree))
     }
 
-    fn qualified<T>(&self, written: &T, bound: &Query, table: Option<&Table>) -> Result<T, SqlError>
+    fn qualified<T>(&self, written: &T, bound: &Query, owner: DefinitionOwner<'_>) -> Result<T, SqlError>
     where
         T: Clone + ast::Visit + ast::VisitMut,
     {
+        let table = if let DefinitionOwner::Table(table) = owner { Some(table) } else { None };
         let mut literals = time_constants(bound);
         for (place, text) in relation_constants(bound) {
             // A view has its own search path, on which a late lookup would not find the relation.
-            if table.is_none() || !is_cast_to_text(written, place) {
+            if matches!(owner, DefinitionOwner::View) || !is_cast_to_text(written, place) {
                 literals.extend(self.relation_path(&text, table).map(|path| (place, path)));
             }
         }
@@ -149,6 +178,13 @@ impl<'a> DefinitionPrinter<'a> {
         let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_deref());
         (name.name == table.name || defaults.any(|text| relation_literals(text).contains(&path))).then_some(path)
     }
+}
+
+#[derive(Clone, Copy)]
+enum DefinitionOwner<'a> {
+    View,
+    Table(&'a Table),
+    Code,
 }
 
 struct SessionSchemas<'a> {

@@ -25,3 +25,4 @@ mod sequence_functions;
 pub mod system;
 mod providers;
 pub mod definition_printer;
+mod prepared_types;

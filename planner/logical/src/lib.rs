@@ -21,7 +21,7 @@ pub mod plan;
 mod writes;
 mod routines;
 pub mod assigned;
-mod stored;
+pub mod stored;
 pub mod row_expressions;
 pub mod checks;
 pub mod bucketed;

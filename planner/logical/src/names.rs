@@ -101,6 +101,17 @@ impl Catalog for Names<'_> {
         self.relations().is_in_view()
     }
 
+    fn note_ignored(&self, clause: &str) -> Result<(), SqlError> {
+        let message = format!("{clause} has no effect");
+        match self.statement {
+            // A cached plan would run without the notice.
+            Some(statement) if statement.generic.is_some() => return Err(SqlError::unsupported(message)),
+            Some(statement) if !statement.is_described => statement.environment.tell_once(message),
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn user_type(&self, name: &Name) -> Option<Type> {
         if let Some(of) = self.enums().by_name(name) {
             return Some(Type::Enum(Arc::clone(of)));

@@ -1,17 +1,27 @@
 //! Definitions that the catalog keeps as SQL. PostgreSQL resolves their names and constants once, at CREATE.
 
+use std::sync::Arc;
+
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::binder::{Given, Purpose};
-use meridian_planner_binder::print::{Naming, Style, column_types, print, time_constants};
+use meridian_planner_binder::print::{Naming, Style, column_types, print};
+use meridian_planner_binder::registry::Pattern;
 use meridian_planner_binder::tree::Query;
-use meridian_planner_syntax::literals::replace_literals;
-use meridian_planner_syntax::trees::{parse_expression, parse_query_text};
+use meridian_planner_syntax::trees::{generated_expression, parse_query_text};
 use meridian_proto::catalog::Table;
 use sqlparser::ast;
 
 use crate::plan::{Assignment, Planning};
+
+/// The place of an expression that belongs to a trigger or a routine.
+pub enum ExpressionScope {
+    /// A condition over the rows OLD and NEW of this table.
+    Trigger(Arc<Table>),
+    /// The default of a parameter with this type.
+    Parameter(String),
+}
 
 impl Planning<'_> {
     /// A text that means here what a query has meant where it was bound; `None` if the printer has none.
@@ -28,34 +38,35 @@ impl Planning<'_> {
         })
     }
 
-    /// The text of a query as it is written, but with times that every session reads alike.
-    pub fn query_with_fixed_times(&self, text: &str) -> Result<String, SqlError> {
-        replace_literals(text, &time_constants(&self.bind(parse_query_text(text)?.as_ref())?))
-    }
-
-    /// Like [`Self::query_with_fixed_times`], for the condition of a trigger, which names the rows OLD and NEW.
-    pub fn condition_with_fixed_times(&self, text: &str, table: &Table) -> Result<String, SqlError> {
-        let (value, all): (ast::Expr, Vec<_>) = (parse_expression(text)?, table.schema.columns.iter().collect());
-        let row =
-            |name: &str| Given { name: name.to_owned(), columns: self.fields_of(Assignment::to(Clause::Check, &all)) };
-        let (rows, purpose) = (["old", "new"].map(row), Purpose { clause: Clause::Check, columns: &[] });
-        let query = interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, purpose)))?;
-        replace_literals(text, &time_constants(&query))
-    }
-
     /// An expression over the rows of a table, as the one target of a query.
     pub fn bind_value(&self, value: &ast::Expr, table: &Table, to: Assignment<'_>) -> Result<Query, SqlError> {
         let all: Vec<_> = table.schema.columns.iter().collect();
         let rows = [Given { name: table.name.clone(), columns: self.fields_of(Assignment::to(to.clause, &all)) }];
         let columns = self.fields_of(to);
         let purpose = Purpose { clause: to.clause, columns: &columns };
-        interruptible(|| self.bound(|binder| binder.bind_values(&[value], &rows, purpose)))
+        interruptible(|| self.bound(|binder| binder.defining().bind_values(&[value], &rows, purpose)))
     }
 
-    /// Like [`Self::query_with_fixed_times`], for the default of a parameter.
-    pub fn default_with_fixed_times(&self, text: &str, type_name: &str) -> Result<String, SqlError> {
-        let (before, after) = ("SELECT CAST(", format!("\n AS {type_name})"));
-        let fixed = self.query_with_fixed_times(&format!("{before}{text}{after}"))?;
-        Ok(fixed[before.len()..fixed.len() - after.len()].to_owned())
+    /// The condition of a trigger or the default of a parameter, as the one target of a query.
+    pub fn bind_code_expression(&self, value: &ast::Expr, scope: &ExpressionScope) -> Result<Query, SqlError> {
+        let mut value = value.clone();
+        let mut rows = Vec::new();
+        match scope {
+            ExpressionScope::Trigger(table) => {
+                let shown: Vec<_> = table.schema.columns.iter().filter(|column| !column.is_hidden()).collect();
+                let columns = self.fields_of(Assignment::to(Clause::Check, &shown));
+                rows.extend(["old", "new"].map(|name| Given { name: name.to_owned(), columns: columns.clone() }));
+            }
+            ExpressionScope::Parameter(type_name) if Pattern::polymorphic(type_name).is_some() => {}
+            ExpressionScope::Parameter(type_name) => {
+                if let ast::Expr::Cast { kind, expr: _, data_type, format } =
+                    generated_expression(&format!("NULL::{type_name}"))?
+                {
+                    value = ast::Expr::Cast { kind, expr: value.into(), data_type, format };
+                }
+            }
+        }
+        // Released versions accept all that a select list does, such as subqueries.
+        interruptible(|| self.bound(|binder| binder.bind_values(&[&value], &rows, Purpose::default())))
     }
 }

@@ -392,6 +392,12 @@ impl RoutineInterpreter<'_> {
         let runnable = self.runnable(frame, call)?;
         let call = match &*runnable.statements {
             [Statement::Code(code)] if let CodeStatement::Call(call) = code.as_ref() => call,
+            [Statement::Code(code)]
+                if let CodeStatement::RunJob(call) = code.as_ref()
+                    && self.executor.catalog().is_path_of_routine(&call.name) =>
+            {
+                call
+            }
             _ => return self.run(runnable).await.map(drop),
         };
         for ProcedureOutput { argument, value } in self.executor.call(call, &runnable.variables).await? {

@@ -24,7 +24,7 @@ impl Session {
             (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
             (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
-            (Statement::HypertableQuery { function, .. }, Ok(_)) => function,
+            (Statement::ChangeSpace(call), Ok(_)) => call.function,
             (_, Ok(Outcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
             (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
             _ => return,
@@ -88,7 +88,6 @@ fn changes_definitions(statement: &Statement) -> bool {
         | Statement::DropTable { .. }
         | Statement::CreateHypertable(_)
         | Statement::ChangeSpace(_)
-        | Statement::HypertableQuery { .. }
         | Statement::Continuous(_)
         | Statement::AlterCompression(_)
         | Statement::AlterTable(_)

@@ -6,6 +6,7 @@ mod create_table;
 mod alter_column;
 mod dependents;
 mod definitions;
+mod code_expressions;
 mod domains;
 mod composites;
 mod named_relations;
@@ -57,11 +58,13 @@ pub(crate) fn done(tag: &str) -> Outcome {
 /// Changes definitions within the transaction of a session, and brings existing rows in line with them.
 pub(crate) struct DdlExecutor<'s> {
     session: &'s mut Session,
+    /// The tables and objects whose DROP has begun. They keep nothing else from being dropped.
+    dropped_oids: Vec<u32>,
 }
 
 impl Session {
     pub(crate) fn ddl(&mut self) -> DdlExecutor<'_> {
-        DdlExecutor { session: self }
+        DdlExecutor { session: self, dropped_oids: Vec::new() }
     }
 }
 

@@ -7,6 +7,7 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
@@ -32,6 +33,9 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         match statement {
+            Statement::Query(query) if LoneCall::is_possible(query) => {
+                Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
+            }
             Statement::Query(query) => self.select(query, parameters, cancel).await,
             Statement::LockingQuery(_)
             | Statement::Insert(_)
@@ -60,9 +64,6 @@ impl Session {
             Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
             Statement::CopyFrom(copy) => self.dml().copy_from(copy, cancel).await,
             Statement::CopyTo(copy) => self.dml().copy_to(copy, cancel).await,
-            Statement::HypertableQuery { query, .. } => {
-                Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
-            }
             Statement::Call(query) => match Box::pin(self.ddl().called_refresh(query, parameters, cancel)).await? {
                 Some((refresh, batches)) => Box::pin(self.ddl().refresh_in_batches(refresh, batches, cancel)).await,
                 None => self.call(query, parameters, cancel).await,
@@ -113,9 +114,13 @@ impl Session {
                 self.reset(name.as_deref())
             }
             Statement::DiscardAll => self.discard_all(),
-            Statement::Prepare { name, types, statement } => {
-                let known: Vec<_> = types.iter().cloned().map(Some).collect();
-                let prepared = Box::pin(self.prepare((**statement).clone(), &known)).await?;
+            Statement::Prepare { name, types, statement, body } => {
+                let mut known: Vec<_> = types.iter().cloned().map(Some).collect();
+                let statement = match body {
+                    Some(body) => Box::pin(self.describing_catalog(true)).await?.typed_statement(body, &mut known)?,
+                    None => (**statement).clone(),
+                };
+                let prepared = Box::pin(self.prepare(statement, &known)).await?;
                 self.save_prepared(name, prepared, true)?;
                 Ok(Outcome::Done { tag: "PREPARE".to_owned() })
             }
@@ -188,7 +193,7 @@ impl Session {
     ) -> Result<Described, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
-            Statement::HypertableQuery { query, .. } => {
+            Statement::Query(query) if LoneCall::is_possible(query) => {
                 RoutineExecutor::new(self).describe_hypertable_query(query, known).await?
             }
             Statement::Query(query) => {

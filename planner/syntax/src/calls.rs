@@ -96,7 +96,7 @@ pub fn function_name(name: &ObjectName) -> Option<String> {
 }
 
 /// The query that runs a built-in procedure; `None` if the query is not a CALL.
-pub(crate) fn procedure_call(query: &ast::Query) -> Option<Result<ast::Query, SqlError>> {
+pub(crate) fn procedure_call(query: &ast::Query) -> Option<ast::Query> {
     let mut query = query.clone();
     let SetExpr::Select(select) = query.body.as_mut() else { return None };
     let ([SelectItem::UnnamedExpr(Expr::Function(function))], []) =
@@ -104,10 +104,10 @@ pub(crate) fn procedure_call(query: &ast::Query) -> Option<Result<ast::Query, Sq
     else {
         return None;
     };
-    let Some(name) = function_name(&function.name) else { return Some(Err(no_such_procedure(function))) };
+    let name = function_name(&function.name)?;
     let span = function.name.0.first()?.as_ident()?.span;
     function.name = ObjectName::from(vec![Ident::with_quote_and_span('"', span, hidden_name(&name))]);
-    Some(Ok(query))
+    Some(query)
 }
 
 /// The procedure of a CALL if it is one of `names`, and the query for its arguments in the order of the parameters.
@@ -150,13 +150,6 @@ fn by_position(given: &[FunctionArg], required: &[&str], optional: &[&str]) -> O
     values.into_iter().collect()
 }
 
-fn no_such_procedure(call: &ast::Function) -> SqlError {
-    let count = if let FunctionArguments::List(list) = &call.args { list.args.len() } else { 0 };
-    let types = vec!["unknown"; count].join(", ");
-    SqlError::new(UNDEFINED_FUNCTION, format!("procedure {}({types}) does not exist", call.name))
-        .with_hint("No procedure matches the given name and argument types. You might need to add explicit type casts.")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,7 +189,7 @@ mod tests {
                 other => panic!("{sql}: {other:?}"),
             },
         };
-        assert_eq!(refused("CALL s.copy_chunk('c')").1, "procedure s.copy_chunk(unknown) does not exist");
+        assert!(matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Code(_)));
         assert_eq!(refused("CALL recompress_chunk").0, "42601");
         assert_eq!(refused("CALL recompress_chunk('c') x").0, "42601");
         assert_eq!(refused("CALL 1").0, "42601");

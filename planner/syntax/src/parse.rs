@@ -13,12 +13,11 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::procedure_call;
-use crate::current_database::written_databases;
+use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
 use crate::foreign_clauses::check_clauses;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
-use crate::printing::sql_text;
 use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
 use crate::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, Isolation, NewObject, OnCommit, Query, SetValue, Statement,
@@ -34,13 +33,12 @@ use crate::statements::discard::{discard, unlisten};
 use crate::statements::domains::create_domain;
 use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::{create_extension, drop_extensions};
-use crate::statements::hypertable::find_call;
 use crate::statements::lock_table::lock;
+use crate::statements::prepare::PreparedBody;
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
-use crate::tokens::offset_of;
 use crate::tokens::{Cursor, TextPosition, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
@@ -244,9 +242,6 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if writes::writes_or_locks(&query) {
         return writes::classify(ast::Statement::Query(query), cursor);
     }
-    if let Some(call) = find_call(&query) {
-        return Ok(call);
-    }
     // A query with a cached plan is not parsed, so it would get no notice, and no error in another database.
     if has_ignored() || !written_databases(&*query, cursor.rest()).is_empty() {
         return Ok(Statement::Query(Query::of_tree(query.into())));
@@ -274,7 +269,7 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Ok(Statement::Code(code.into()));
     }
     let call = procedure_call(&query).ok_or_else(|| syntax_error(cursor.text, cursor.rest().get(1)))?;
-    Ok(Statement::Call(call?.into()))
+    Ok(Statement::Call(call.into()))
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -329,10 +324,11 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
                 "session_user" => roles::RoleSpec::Session,
                 name => roles::RoleSpec::Name(name.to_owned()),
             });
-            if name.0.len() > 1 {
+            let Name { schema: database, name: own } = object_name(&name)?;
+            if name.0.len() > 2 || database.is_some_and(|database| check_database(&database).is_err()) {
                 return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
             }
-            new(object_name(&name)?, NewObject::Schema { owner }, false, if_not_exists)
+            new(Name { schema: None, name: own }, NewObject::Schema { owner }, false, if_not_exists)
         }
         _ => {
             let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
@@ -344,7 +340,7 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// Parses `DROP VIEW [IF EXISTS] a, b [CASCADE]` and similar statements.
 fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
     cursor.skip(2);
-    let _ = cursor.eat_word("concurrently");
+    ignore(&[(cursor.eat_word("concurrently") && kind != Dropped::Index, "CONCURRENTLY")]);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
@@ -551,7 +547,7 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         let number = text.trim().parse::<f64>().ok();
         let hours = if cursor.eat_word("minute") || cursor.eat_words(&["hour", "to", "minute"]) {
             hours_east(&text).or(number.map(|minutes| minutes.trunc() / 60.0))
-        } else if cursor.eat_word("hour") {
+        } else if !cursor.eat_words(&["hour", "to", "second"]) && cursor.eat_word("hour") {
             hours_east(&text).or(number).map(f64::trunc)
         } else {
             hours_east(&text)
@@ -621,21 +617,17 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             };
             let types = declared.iter().map(parameter_type).collect::<Result<_, _>>()?;
             cursor.expect_word("as")?;
-            let statement = Box::new(match with_user_types(cursor, &declared) {
-                Some(text) => {
-                    parse_tokens(&text, &tokenize(&text)?, TextPosition::START).map_err(SqlError::without_place)?
-                }
-                None => parse_tokens(cursor.text, cursor.rest(), TextPosition::START)?,
-            });
+            let statement = Box::new(parse_tokens(cursor.text, cursor.rest(), TextPosition::START)?);
             match *statement {
                 Statement::Query(_)
                 | Statement::LockingQuery(_)
                 | Statement::Change(_)
                 | Statement::Merge(_)
                 | Statement::Steps(_)
-                | Statement::Insert(_)
-                | Statement::HypertableQuery { .. }
-                | Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement }),
+                | Statement::Insert(_) => {
+                    Ok(Statement::Prepare { name, types, statement, body: prepared_body(cursor, declared)? })
+                }
+                Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement, body: None }),
                 _ => Err(cursor.error()),
             }
         }
@@ -668,28 +660,21 @@ fn parse_list<T>(cursor: &mut Cursor, item: fn(&mut Parser) -> Result<T, ParserE
 fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
     match CatalogType::of_cast(declared) {
         Some(CatalogType::Oid) => Ok(SqlType::Int8),
+        Some(named) if named.is_named() => Ok(SqlType::Text),
         _ if user_type(declared).is_some() => Ok(SqlType::Text),
         _ => sql_type(declared),
     }
 }
 
-/// The rest of a PREPARE with a cast around each parameter of a type that only the catalog knows. Such a parameter is
-/// passed as a text. `None` if there is none.
-fn with_user_types(cursor: &Cursor, declared: &[ast::DataType]) -> Option<String> {
-    let offset = |location| offset_of(cursor.text, location);
-    let (start, end) = (offset(cursor.rest().first()?.span.start), offset(cursor.rest().last()?.span.end));
-    let mut text = cursor.text[start..end].to_owned();
-    for token in cursor.rest().iter().rev() {
-        if let Token::Placeholder(name) = &token.token
-            && let Some(of) = name[1..].parse().ok().and_then(|number: usize| declared.get(number.checked_sub(1)?))
-            && parameter_type(of).is_ok_and(|of| of == SqlType::Text)
-            && user_type(of).is_some()
-        {
-            let place = offset(token.span.start) - start..offset(token.span.end) - start;
-            text.replace_range(place, &format!("CAST({name} AS {})", sql_text(of)));
-        }
+fn prepared_body(cursor: &Cursor, declared: Vec<ast::DataType>) -> Result<Option<Arc<PreparedBody>>, SqlError> {
+    let needs_cast =
+        |name: &ast::DataType| sql_type(name).is_err() && matches!(parameter_type(name), Ok(SqlType::Text));
+    if !declared.iter().any(needs_cast) {
+        return Ok(None);
     }
-    (text.len() > end - start).then_some(text)
+    let user_types = declared.into_iter().map(|name| Some(name).filter(needs_cast)).collect();
+    let tree = parse_sql(cursor.text, cursor.rest())?;
+    Ok(Some(Arc::new(PreparedBody { user_types, tree, text: cursor.rest_text().to_owned() })))
 }
 
 fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {

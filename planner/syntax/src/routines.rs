@@ -5,6 +5,7 @@
 mod reading;
 mod conditions;
 pub mod names;
+pub mod expressions;
 pub mod program;
 pub mod plpgsql;
 pub mod routine;

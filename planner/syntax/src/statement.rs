@@ -24,6 +24,7 @@ use crate::statements::continuous::ContinuousStatement;
 use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
 use crate::statements::insert::Insert;
+use crate::statements::prepare::PreparedBody;
 use crate::statements::roles::{RoleSpec, RoleStatement};
 use crate::statements::sequences::SequenceChange;
 use crate::statements::writes::WriteStatement;
@@ -67,13 +68,6 @@ pub enum Statement {
     },
     CreateHypertable(Arc<HypertableCall>),
     ChangeSpace(Arc<SpaceCall>),
-    /// A query that calls `create_hypertable` or its kin. Each call becomes one of the two statements above.
-    HypertableQuery {
-        function: &'static str,
-        query: Query,
-        /// Whether the query can still fail after a call.
-        needs_transaction: bool,
-    },
     Continuous(Arc<ContinuousStatement>),
     /// `SET (timescaledb.compress ...)`.
     AlterCompression(Arc<AlterCompression>),
@@ -178,6 +172,8 @@ pub enum Statement {
         name: String,
         types: Vec<SqlType>,
         statement: Box<Statement>,
+        /// `None` unless a parameter has a type that only the catalog knows.
+        body: Option<Arc<PreparedBody>>,
     },
     Execute {
         name: String,

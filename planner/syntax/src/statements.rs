@@ -30,4 +30,5 @@ pub(crate) mod extensions;
 pub(crate) mod lock_table;
 pub(crate) mod vacuum;
 pub mod writes;
+pub mod prepare;
 pub mod backfill;

@@ -3,14 +3,14 @@
 use std::ops::ControlFlow;
 
 use meridian_hyperfunctions::quote_identifier;
-use sqlparser::ast::{self, AccessExpr, DataType, Expr};
+use sqlparser::ast::{self, AccessExpr, ArrayElemTypeDef, DataType, Expr, TableFactor};
 use sqlparser::tokenizer::Span;
 
 use crate::name::{Name, identifier, object_name};
 use crate::tokens::offset_of;
 use crate::trees::{parse_expression, parse_query_text};
 use crate::types::element_type;
-use crate::walk::visit_expressions;
+use crate::walk::{Walk, visit_expressions};
 
 /// The places of the names that select fields, as `a` does in `(c).a`. A walk takes these for the names of columns.
 pub(crate) fn field_places(tree: &impl ast::Visit) -> Vec<Span> {
@@ -34,40 +34,96 @@ fn fields_of(expr: &Expr) -> impl Iterator<Item = &ast::Ident> {
 
 /// A stored query or expression in which each type that passes the test has the name `to`.
 pub fn with_type_renamed(text: &str, is_it: &dyn Fn(&Name) -> bool, to: &str) -> String {
-    replaced(text, to, &|expr| {
-        let (Expr::Cast { data_type, kind: _, expr: _, format: _ }
-        | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ })) = expr
-        else {
-            return Vec::new();
-        };
-        match element_type(data_type).unwrap_or(data_type) {
-            DataType::Custom(name, _) if object_name(name).is_ok_and(|name| is_it(&name)) => {
-                vec![Span::union_iter(name.0.iter().filter_map(|part| Some(part.as_ident()?.span)))]
-            }
-            _ => Vec::new(),
+    let named = NameSearch::of_text(text).types.into_iter().filter(|(name, _)| is_it(name));
+    replaced(text, named.map(|(_, place)| place).collect(), to)
+}
+
+/// The names of the types in a stored query or expression, without most built-in ones.
+#[must_use]
+pub fn types_in(text: &str) -> Vec<Name> {
+    NameSearch::of_text(text).types.into_iter().map(|(name, _)| name).collect()
+}
+
+/// Gives a user's type, or the elements of an array of it, another name.
+pub fn rename_type(written: &mut DataType, to: &Name) {
+    match written {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) => {
+            rename_type(element, to)
         }
-    })
+        _ => *written = DataType::Custom(to.to_tree(), Vec::new()),
+    }
 }
 
 /// A stored query or expression in which each field `from` has the name `to`, whichever type it belongs to.
 #[must_use]
 pub fn with_field_renamed(text: &str, from: &str, to: &str) -> String {
-    let places =
-        |expr: &Expr| fields_of(expr).filter(|field| identifier(field) == from).map(|field| field.span).collect();
-    replaced(text, &quote_identifier(to), &places)
+    let fields = NameSearch::of_text(text).fields.into_iter().filter(|field| identifier(field) == from);
+    replaced(text, fields.map(|field| field.span).collect(), &quote_identifier(to))
 }
 
-fn replaced(text: &str, to: &str, places_in: &dyn Fn(&Expr) -> Vec<Span>) -> String {
-    let mut places = Vec::new();
-    let note = |expr: &Expr| {
-        places.extend(places_in(expr));
-        ControlFlow::<()>::Continue(())
-    };
-    let _ = match parse_query_text(text) {
-        Ok(query) => Ok(visit_expressions(query.as_ref(), note)),
-        Err(_) => parse_expression(text).map(|expr| visit_expressions(&expr, note)),
-    };
+#[derive(Default)]
+struct NameSearch {
+    types: Vec<(Name, Span)>,
+    fields: Vec<ast::Ident>,
+}
+
+impl NameSearch {
+    fn of_text(text: &str) -> Self {
+        let mut search = Self::default();
+        let _ = match parse_query_text(text) {
+            Ok(query) => Ok(query.as_ref().walk(&mut search)),
+            Err(_) => parse_expression(text).map(|expr| expr.walk(&mut search)),
+        };
+        search
+    }
+
+    fn add_type(&mut self, written: &DataType) {
+        if let Some(element) = element_type(written) {
+            self.add_type(element);
+        } else if let DataType::Custom(name, _) = written {
+            let place = Span::union_iter(name.0.iter().filter_map(|part| Some(part.as_ident()?.span)));
+            self.types.extend(object_name(name).map(|name| (name, place)));
+        }
+    }
+}
+
+impl ast::Visitor for NameSearch {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        if let Expr::Cast { data_type, kind: _, expr: _, format: _ }
+        | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ }) = expr
+        {
+            self.add_type(data_type);
+        }
+        self.fields.extend(fields_of(expr).cloned());
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table {
+            alias: Some(alias),
+            name: _,
+            args: _,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            sample: _,
+            index_hints: _,
+        }
+        | TableFactor::Function { alias: Some(alias), name: _, lateral: _, args: _, with_ordinality: _ } = factor
+        {
+            alias.columns.iter().filter_map(|column| column.data_type.as_ref()).for_each(|name| self.add_type(name));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn replaced(text: &str, mut places: Vec<Span>, to: &str) -> String {
     places.sort();
+    places.dedup();
     let mut changed = text.to_owned();
     for place in places.iter().rev() {
         changed.replace_range(offset_of(text, place.start)..offset_of(text, place.end), to);

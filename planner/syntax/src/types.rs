@@ -13,6 +13,8 @@ use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
 };
 
+use crate::name::identifier;
+
 /// The schema of rows that a gateway creates itself.
 pub fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
     let field = |(name, sql_type): &(&str, SqlType)| sql_type.field(name, true);
@@ -106,7 +108,13 @@ pub fn element_type(data_type: &DataType) -> Option<&DataType> {
 /// Whether a collation compares strings byte by byte, which is the only order here.
 pub fn is_bytewise(collation: &ObjectName) -> bool {
     let name = collation.0.last().and_then(ObjectNamePart::as_ident);
-    name.is_some_and(|name| ["C", "POSIX", "default", "ucs_basic"].contains(&name.value.as_str()))
+    name.is_some_and(|name| ["C", "POSIX", "default"].contains(&name.value.as_str()) || identifier(name) == "ucs_basic")
+}
+
+/// Whether a collation is named with a schema that has none.
+pub(crate) fn has_foreign_schema(collation: &ObjectName) -> bool {
+    let schema = collation.0.iter().nth_back(1).and_then(ObjectNamePart::as_ident);
+    schema.is_some_and(|schema| identifier(schema) != "pg_catalog")
 }
 
 /// A name in quotes can be a type's name in the catalog, such as `"int4"`, but no keyword such as `"integer"`.

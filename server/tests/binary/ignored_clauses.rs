@@ -17,7 +17,7 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("ALTER TABLE t ADD CHECK (v > 0) NOT VALID", &["NOT VALID"]),
     ("ALTER TABLE a ADD UNIQUE (id) DEFERRABLE", &["DEFERRABLE of a unique key"]),
     ("ALTER TABLE t REPLICA IDENTITY FULL", &["tuning of storage, statistics or replication"]),
-    ("INSERT OR ABORT INTO t VALUES (1, 1)", &["OR ABORT or OR ROLLBACK"]),
+    ("INSERT OR ABORT INTO t VALUES (1, 1)", &["OR ABORT, FAIL or ROLLBACK"]),
     // A repeated query would get a cached plan, and would no longer be parsed.
     ("SELECT * FROM t WITH (NOLOCK)", &["a table hint"]),
     ("SELECT * FROM t WITH (NOLOCK)", &["a table hint"]),
@@ -27,6 +27,32 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("TRUNCATE IF EXISTS a", &["IF EXISTS in TRUNCATE"]),
     ("VACUUM FULL ANALYZE t", &["FULL"]),
     ("CREATE STATISTICS pairs ON id, v FROM t", &["CREATE STATISTICS"]),
+    ("SELECT abs(v) IGNORE NULLS FROM t", &["IGNORE NULLS or RESPECT NULLS"]),
+    ("SELECT abs(v) IGNORE NULLS FROM t", &["IGNORE NULLS or RESPECT NULLS"]),
+    ("SELECT abs(v) IGNORE NULLS FROM t", &["IGNORE NULLS or RESPECT NULLS"]),
+    ("SELECT count(v) RESPECT NULLS FROM t", &["IGNORE NULLS or RESPECT NULLS"]),
+    ("SELECT lag(v) IGNORE NULLS OVER w FROM t WINDOW w AS (ORDER BY id)", &[]),
+    ("ALTER TABLE t ADD CHECK (coalesce(DISTINCT v, 1) > 0)", &["DISTINCT or ORDER BY outside of an aggregate"]),
+    ("INSERT INTO t VALUES (2, 2)", &[]),
+    ("SELECT 1 FROM t WINDOW w AS (PARTITION BY missing)", &["an unused window"]),
+    ("SELECT 1 COLLATE public.\"C\"", &["the schema of a collation", "COLLATE of a value that is no string"]),
+    ("WITH x (a int) AS (SELECT 1) TABLE x", &["a type in a list of column aliases"]),
+    ("SELECT * FROM (VALUES (1.5)) x (a float8)", &["a type in a list of column aliases"]),
+    (
+        "SELECT * FROM t WITH (INDEX(t_pkey)) LIMIT 1 FETCH FIRST 1 ROW ONLY",
+        &["FETCH beside an equal LIMIT", "a table hint"],
+    ),
+    ("SELECT 'a' LIKE ANY (ARRAY['a']) ESCAPE '\\'", &["ESCAPE with ANY or ALL"]),
+    ("CREATE INDEX ON t (id) WHERE missing", &["column \"missing\" does not exist, so a part of the index"]),
+    ("CREATE TEMP INDEX ON t (id)", &["a modifier of CREATE INDEX"]),
+    ("CREATE OR REPLACE SCHEMA meridian.k WITH (a = 1)", &["OR REPLACE of a schema", "an option of a schema"]),
+    ("CREATE OR ALTER ALGORITHM = MERGE VIEW w AS TABLE t", &["ALGORITHM"]),
+    (
+        "CREATE TABLE c (id serial DEFAULT NULL) STORED AS PARQUET",
+        &["a file format of a table", "DEFAULT NULL of a serial column"],
+    ),
+    ("CREATE FUNCTION f() RETURNS int COST 5 RETURN 1", &["COST or ROWS of a routine"]),
+    ("ALTER FUNCTION f PARALLEL SAFE", &["PARALLEL"]),
 ];
 
 #[tokio::test]

@@ -1,18 +1,18 @@
 //! Calls with the clauses of aggregates. An aggregate belongs to the innermost query whose columns it reads.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::trees::has_aggregate_clause;
 use meridian_proto::sqlstate::{GROUPING_ERROR, INVALID_COLUMN_REFERENCE, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 
 use super::Binder;
 use super::clause::Clause;
+use super::conditions::tested;
 use super::errors::{foreign_syntax, syntax};
 use super::scope::Within;
 use crate::Result;
 use crate::overloads::Arguments;
-use crate::registry::{self, Kind, Volatility};
-use crate::tree::{Aggregate, Call, Expr, Node, Order};
+use crate::registry::{self, Kind, Pattern, Volatility};
+use crate::tree::{Aggregate, Call, Expr, Node, Order, Test};
 use crate::types::Type;
 
 /// The clauses within the parentheses of a call.
@@ -28,12 +28,13 @@ struct Clauses<'a> {
 impl Binder<'_> {
     pub(super) fn function(&mut self, written: &ast::Function) -> Result<Expr> {
         if let Some(value) = self.keyword_call(written)? {
-            if has_aggregate_clause(written) && !self.is_in_view() {
+            if !self.ignores_aggregate_clauses(written)? {
                 return Err(syntax(format!("syntax error in {written}")));
             }
             return Ok(value);
         }
         if let Some(value) = self.hypothetical(written)? {
+            self.ignore_null_treatment(written)?;
             return Ok(value);
         }
         let (value, aggregate) = self.with_clauses(written)?;
@@ -63,7 +64,7 @@ impl Binder<'_> {
         let (arguments, mut order) = parts?;
         let value = self.call(&written.name, arguments)?;
         // A call such as `float8(x)` is a cast, and may be bound as its argument alone.
-        if !matches!(value.node, Node::Call(_)) && has_aggregate_clause(written) && !self.is_in_view() {
+        if !matches!(value.node, Node::Call(_)) && !self.ignores_aggregate_clauses(written)? {
             return Err(SqlError::new(
                 WRONG_OBJECT_TYPE,
                 format!("{} is not an aggregate or window function", written.name),
@@ -76,6 +77,9 @@ impl Binder<'_> {
             let message = "DISTINCT and FILTER are not implemented for non-aggregate window functions";
             return Err(SqlError::unsupported(message));
         }
+        if !treats_nulls(call, clauses.ignores_nulls) {
+            self.ignore_null_treatment(written)?;
+        }
         if matches!(call.function.kind, Kind::Scalar | Kind::Procedure) {
             return Ok((value, None));
         }
@@ -87,8 +91,20 @@ impl Binder<'_> {
         if clauses.is_distinct {
             order_by_arguments(&mut order, call)?;
         }
-        let filter = written.filter.as_ref().map(|filter| self.condition(filter, Clause::Filter)).transpose()?;
-        let (is_distinct, ignores_nulls) = (clauses.is_distinct, clauses.ignores_nulls);
+        let mut filter = written.filter.as_ref().map(|filter| self.condition(filter, Clause::Filter)).transpose()?;
+        let (is_distinct, mut ignores_nulls) = (clauses.is_distinct, clauses.ignores_nulls);
+        // Few kernels of aggregates read the clause, but all obey a FILTER.
+        if let (true, Kind::Aggregate, Some(first)) = (ignores_nulls, call.function.kind, call.arguments.first())
+            && first.volatility() < Volatility::Volatile
+            && !matches!(first.of, Type::Record(_) | Type::Unknown)
+        {
+            let is_present = tested(first.clone(), Test::NotNull);
+            filter = Some(match filter {
+                Some(written) => Expr::new(Node::And(vec![written, is_present]), Type::Bool),
+                None => is_present,
+            });
+            ignores_nulls = false;
+        }
         let aggregate =
             Aggregate { call: call.clone(), result: value.of.clone(), is_distinct, ignores_nulls, filter, order };
         Ok((value, Some(aggregate)))
@@ -162,6 +178,15 @@ impl Binder<'_> {
             return Err(SqlError::unsupported("GROUPING of the groups of an outer query is not supported"));
         }
         Ok(Expr::new(Node::Grouping(keys), Type::Int4))
+    }
+}
+
+/// Whether a function obeys IGNORE NULLS, or else RESPECT NULLS. A window function must return one of its values.
+fn treats_nulls(call: &Call, ignores_nulls: bool) -> bool {
+    match call.function.kind {
+        Kind::Window => !matches!(call.function.result, Pattern::Exact(_)),
+        Kind::Aggregate => ignores_nulls && !call.arguments.is_empty(),
+        _ => false,
     }
 }
 

@@ -169,6 +169,6 @@ fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
     }
 }
 
-fn tested(value: Expr, test: Test) -> Expr {
+pub(super) fn tested(value: Expr, test: Test) -> Expr {
     Expr { place: value.place, ..Expr::new(Node::Test(Box::new(value), test), Type::Bool) }
 }

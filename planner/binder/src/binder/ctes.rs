@@ -54,13 +54,14 @@ impl Binder<'_> {
         let whole = without_parentheses(query);
         if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1) {
             let operation = self.write(write, whole.with.as_ref(), ColumnUse::Internal)?;
-            let columns = operation.result().map(|(rows, _)| columns_of(written, &rows.query, false)).transpose()?;
+            let columns =
+                operation.result().map(|(rows, _)| columns_of(self, written, &rows.query, false)).transpose()?;
             let index = self.add_part(operation, true);
             self.level().parts.push((name, index, columns));
             return Ok(());
         }
         let (query, step) = self.terms(written)?;
-        let columns = columns_of(written, &query, step.is_some())?;
+        let columns = columns_of(self, written, &query, step.is_some())?;
         let is_materialized = materialized.map(|word| word == CteAsMaterialized::Materialized);
         let cte = Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
         if !is_shared || !self.share_cte(&cte) {
@@ -88,7 +89,7 @@ impl Binder<'_> {
         }
         let mut first = self.open_body(left)?;
         self.settle(&mut first, &|_| None)?;
-        let columns = columns_of(written, &first, true)?;
+        let columns = columns_of(self, written, &first, true)?;
         self.level().recursion = Some(Recursion { name: name.clone(), columns: Some(columns.clone()), uses: 0 });
         let mut step = self.open_body(right)?;
         if step.names.len() != columns.len() {
@@ -190,7 +191,7 @@ fn reads(term: &impl ast::Visit, name: &str) -> bool {
 }
 
 /// Later steps of a recursion may give longer values than the first.
-fn columns_of(written: &ast::Cte, query: &Query, is_recursive: bool) -> Result<Vec<Field>> {
+fn columns_of(binder: &Binder<'_>, written: &ast::Cte, query: &Query, is_recursive: bool) -> Result<Vec<Field>> {
     let (mut columns, names) = (query.columns(), &written.alias.columns);
     if names.len() > columns.len() {
         let (name, available, specified) = (identifier(&written.alias.name), columns.len(), names.len());
@@ -198,6 +199,7 @@ fn columns_of(written: &ast::Cte, query: &Query, is_recursive: bool) -> Result<V
             format!("WITH query \"{name}\" has {available} columns available but {specified} columns specified");
         return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(place_of(written.alias.name.span)));
     }
+    binder.check_alias_types(Some(&written.alias), &columns)?;
     columns.iter_mut().zip(names).for_each(|(column, name)| column.name = identifier(&name.name));
     let is_padded = |column: &Field| column.of == crate::types::Type::Char;
     columns.iter_mut().filter(|column| is_recursive && !is_padded(column)).for_each(|column| column.typmod = None);

@@ -144,7 +144,9 @@ impl Binder<'_> {
     fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
         let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
         if is_bytewise(collation) {
-            return self.expr(value);
+            let value = self.expr(value)?;
+            let is_string = value.of.innermost().is_string() || value.of == crate::types::Type::Unknown;
+            return self.ignore(!is_string, "COLLATE of a value that is no string").map(|()| value);
         }
         Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
             .with_hint("Texts are ordered by their bytes, as with COLLATE \"C\"."))

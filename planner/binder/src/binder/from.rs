@@ -96,7 +96,9 @@ impl Binder<'_> {
                 items.drain(first..).filter(|item| item.shows_columns).flat_map(|item| item.columns).collect();
             let mut item = Item::new(None, columns);
             rename(&mut item, alias)?;
+            let fields: Vec<_> = item.columns.iter().map(|(name, value)| value.field(name)).collect();
             items.push(item);
+            self.check_alias_types(alias, &fields)?;
         }
         Ok(from)
     }

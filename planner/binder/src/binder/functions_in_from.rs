@@ -94,6 +94,8 @@ impl Binder<'_> {
         }
         if let [call] = calls.as_mut_slice() {
             self.define_columns(call, suffix.alias)?;
+        } else {
+            self.check_alias_types(suffix.alias, &calls.iter().map(|call| call.field("")).collect::<Vec<_>>())?;
         }
         let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.of, Type::Record(_)));
         let own_name = suffix.alias.filter(|_| is_scalar).map_or_else(|| name.clone(), |alias| identifier(&alias.name));
@@ -125,22 +127,11 @@ impl Binder<'_> {
                 return Err(syntax("a column definition list is required for functions returning \"record\""));
             }
             call.of = Type::record(fields);
-        } else if !self.is_in_view() && !repeats_types(&fields, &call.of) {
-            return Err(syntax("a column definition list is only allowed for functions returning \"record\""));
+            return Ok(());
         }
-        Ok(())
+        match &call.of {
+            Type::Record(record) => self.check_alias_types(alias, &record.fields),
+            _ => self.check_alias_types(alias, &[call.field("")]),
+        }
     }
-}
-
-/// Whether a column definition list only repeats the types of a function's result, as released versions allow.
-fn repeats_types(defined: &[Field], result: &Type) -> bool {
-    let returned = match result {
-        Type::Record(record) => record.fields.iter().map(|field| &field.of).collect(),
-        scalar => vec![scalar],
-    };
-    defined.iter().zip(returned).all(|(field, returned)| {
-        field.of == *returned
-            || field.of.is_string() && returned.is_string()
-            || field.of.is_integer() && returned.is_integer()
-    })
 }

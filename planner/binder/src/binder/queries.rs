@@ -65,6 +65,7 @@ impl Binder<'_> {
             binder.order_by(clauses.order_by)?;
             binder.distinct(body.as_select().and_then(|select| select.distinct.as_ref()))?;
             binder.limit(clauses.limit, clauses.fetch)?;
+            binder.check_unused_windows()?;
             binder.check_groups()?;
             if binder.expects_lone_call && binder.levels.len() == 1 {
                 return Ok(());

@@ -30,6 +30,8 @@ pub(super) struct Level {
     /// Whether a hypothetical row, as in `rank(x) WITHIN GROUP`, reads columns of this query.
     pub has_varying_row: bool,
     pub named_windows: Vec<(String, ast::WindowSpec)>,
+    /// The windows that no call and no other window has named so far.
+    pub unused_windows: Vec<String>,
     /// The CTE whose terms are being bound.
     pub recursion: Option<Recursion>,
     /// The CTEs that are parts of the statement, with their columns; `None` for a write without RETURNING.
@@ -116,6 +118,9 @@ impl Binder<'_> {
         columns: Vec<Field>,
         source: Source,
     ) -> Result<usize> {
+        if !matches!(source, Source::Functions { .. }) {
+            self.check_alias_types(alias, &columns)?;
+        }
         let index = self.level().query.relations.len();
         let shown = |(position, field): (usize, &Field)| {
             let is_null = is_always_null(&source, position) && field.of == Type::Text;

@@ -1,7 +1,7 @@
 //! Window functions, their definitions and their frames.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::name::{ident, identifier};
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT, WINDOWING_ERROR};
 use sqlparser::ast::{self, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec};
 
@@ -11,7 +11,7 @@ use super::errors::place_of;
 use super::scope::Within;
 use crate::Result;
 use crate::casts::is_implicit;
-use crate::tree::{Aggregate, Exclusion, Expr, Frame, FrameBound, FrameUnits, Node, Order, Window};
+use crate::tree::{Aggregate, Exclusion, Expr, Frame, FrameBound, FrameUnits, Node, Order, Query, Window};
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -28,12 +28,37 @@ impl Binder<'_> {
                 NamedWindowExpr::WindowSpec(spec) => self.completed(spec)?,
             };
             self.level().named_windows.push((identifier(name), spec));
+            self.level().unused_windows.push(identifier(name));
         }
         Ok(())
     }
 
+    /// In PostgreSQL the aggregates and sets of an unused window change the number of rows. No other part matters.
+    pub(super) fn check_unused_windows(&mut self) -> Result<()> {
+        if self.level().unused_windows.is_empty() || self.is_stored() {
+            return Ok(());
+        }
+        let before = self.level().query.clone();
+        for name in self.level().unused_windows.clone() {
+            let window = self.named_window(&ident(&name))?;
+            for key in window.partition_by.iter().chain(window.order_by.iter().map(|key| &key.expr)) {
+                // Released versions accept any names here.
+                let _ = self.in_clause(Clause::WindowDefinition, |binder| binder.expr(key));
+            }
+        }
+        let is_grouped =
+            |query: &Query| query.groups.is_some() || query.having.is_some() || !query.aggregates.is_empty();
+        let query = &mut self.level().query;
+        if is_grouped(query) != is_grouped(&before) || query.sets.len() > before.sets.len() {
+            return Err(SqlError::unsupported("an unused window that changes the number of rows is not supported"));
+        }
+        *query = before;
+        self.ignore(true, "an unused window")
+    }
+
     fn named_window(&mut self, name: &ast::Ident) -> Result<WindowSpec> {
         let wanted = identifier(name);
+        self.level().unused_windows.retain(|unused| *unused != wanted);
         let found = self.level().named_windows.iter().find(|(known, _)| *known == wanted);
         let missing = || SqlError::new(UNDEFINED_OBJECT, format!("window \"{wanted}\" does not exist"));
         found.map(|(_, spec)| spec.clone()).ok_or_else(|| missing().at(place_of(name.span)))

@@ -76,7 +76,8 @@ impl<'a> Printer<'a> {
             self.used.extend(column.map(|column| (name.clone(), column)));
         }
         let Shown { alias, columns, .. } = &self.level(up).relations[relation];
-        let alias = (!matches!(source, Source::Given)).then_some(alias.as_str());
+        let is_bare = matches!(source, Source::Given) && self.level(up).relations.len() == 1;
+        let alias = (!is_bare).then_some(alias.as_str());
         columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(alias, name))
     }
 

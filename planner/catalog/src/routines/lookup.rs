@@ -61,6 +61,11 @@ impl StatementCatalog {
         found
     }
 
+    /// Whether a name has a schema, and so chooses a user's routine there over a built-in one.
+    pub fn is_path_of_routine(&self, name: &Name) -> bool {
+        name.schema.is_some() && !self.routines(name).is_empty()
+    }
+
     pub fn find_routine(&self, named: &RoutineName) -> Result<Arc<Object>, SqlError> {
         let (mut found, word, mut shown) =
             (self.routines(&named.name), named.word(), format!("\"{}\"", named.name.name));

@@ -9,6 +9,7 @@ use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::literals::relation_literals;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_syntax::type_names::types_in;
 use meridian_planner_syntax::walk::visit_relations;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{ObjectKind, View};
@@ -148,7 +149,7 @@ fn of_checks(objects: &StatementObjects) -> Vec<Named> {
     rows
 }
 
-/// Routines that take or return the rows of a relation, and views that call routines.
+/// The routines and relations that views, signatures and the defaults of parameters name.
 fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
@@ -156,10 +157,23 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
             for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
                 rows.push(between((PG_REWRITE, relation_of(&object)), (PG_PROC, called.oid), "n"));
             }
+            let row_types: BTreeSet<u32> =
+                types_in(&view.query).iter().filter_map(|name| Some(objects.catalog.resolve(name)?.id.0)).collect();
+            rows.extend(row_types.into_iter().map(|table| dependency(PG_REWRITE, relation_of(&object), table, "n")));
         }
         let Ok(routine) = definition_of(&object) else { continue };
         let names = routine.type_names().filter(|name| name.contains('.'));
-        let used: BTreeSet<u32> = names.filter_map(|name| relation_oid(objects, name)).collect();
+        let mut used: BTreeSet<u32> = names.filter_map(|name| relation_oid(objects, name)).collect();
+        for parameter in &routine.parameters {
+            let Some(default) = &parameter.default else { continue };
+            used.extend(named_by(objects, &format!("({default})::{}", parameter.type_name)));
+            used.extend(types_in(default).iter().filter_map(|name| Some(objects.catalog.resolve(name)?.id.0)));
+            for called in calls_in(default).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
+                rows.extend(
+                    (called.oid != object.oid).then(|| between((PG_PROC, object.oid), (PG_PROC, called.oid), "n")),
+                );
+            }
+        }
         rows.extend(used.into_iter().map(|table| dependency(PG_PROC, object.oid, table, "n")));
     }
     rows

@@ -123,6 +123,7 @@ impl DdlExecutor<'_> {
         }
         keys_of(&after).try_for_each(|(key, _)| check_sortable(&after, &key.columns))?;
         keys_of(&after).try_for_each(|(key, _)| check_spelling(&after, &key.columns, &catalog))?;
+        self.check_conditions(&after, &catalog)?;
         self.check_expressions(&after, &catalog)
     }
 

@@ -132,7 +132,8 @@ impl DdlExecutor<'_> {
             TableAction::AddConstraint(constraint) => self.add_written_constraint(id, constraint, cancel).await,
             TableAction::ValidateConstraint { name } => {
                 let found = table.constraints.iter().find(|constraint| constraint.name == *name);
-                found.map(drop).ok_or_else(|| no_constraint(name, &table.name))
+                // Released versions accept any name.
+                if found.is_some() { Ok(()) } else { self.session.skip_if(true, no_constraint(name, &table.name)) }
             }
             TableAction::AddIndex { index, if_not_exists } => {
                 match self.add_written_constraint(id, index, cancel).await {
@@ -187,7 +188,7 @@ impl DdlExecutor<'_> {
         self.session.keep_table(moved.clone())?;
         self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
         self.follow_type((&table.namespace, &table.name), &path(&moved), &self.session.current_catalog()).await?;
-        for object in catalog.objects() {
+        for object in self.session.current_catalog().objects() {
             if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {
                 self.move_object(&object, &moved.namespace, &object.name, catalog).await?;
             }

@@ -145,6 +145,20 @@ impl DdlExecutor<'_> {
                 self.session.keep_table(table)?;
             }
         }
+        for expression in self.code_expressions() {
+            let is_valid = |text: &str, catalog| self.bound_code(text, &expression.scope, catalog).is_some();
+            if !is_valid(&expression.text, &after) && is_valid(&expression.text, before) {
+                let text = Some(follow(&expression.text)).filter(|text| is_valid(text, &after));
+                match text {
+                    Some(text) => self.replace_code(&expression, text)?,
+                    None if renamed.is_some() => return Err(named_by(object, &expression.owner_name())),
+                    None => {
+                        self.remove_owner(expression, &format!("an attribute of type {}", object.name), cascades)
+                            .await?
+                    }
+                }
+            }
+        }
         for mut domain in before
             .objects()
             .into_iter()
@@ -204,6 +218,9 @@ impl DdlExecutor<'_> {
                 all_texts(&mut table).for_each(|text| *text = follow(text));
                 self.session.keep_table(table)?;
             }
+        }
+        for expression in self.code_expressions() {
+            self.replace_code(&expression, follow(&expression.text))?;
         }
         self.rename_type_in_routines(&qualified(namespace, own), to)
     }

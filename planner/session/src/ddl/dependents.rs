@@ -29,6 +29,7 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.session.lock_for_drop(tables, cancel).await?;
+        self.dropped_oids.extend(tables.iter().map(|table| table.id.0));
         for table in tables {
             let (catalog, what) = (self.session.describing_catalog(false).await?, format!("table {}", table.name));
             // A materialized view may have gone with an earlier table.
@@ -100,6 +101,7 @@ impl DdlExecutor<'_> {
         cancel: &'a CancellationToken,
     ) -> BoxFuture<'a, Result<(), SqlError>> {
         Box::pin(async move {
+            self.dropped_oids.extend(objects.iter().map(|object| object.oid));
             for object in objects {
                 let catalog = self.session.describing_catalog(false).await?;
                 if catalog.overlay.dropped_objects.contains(&object.oid) {

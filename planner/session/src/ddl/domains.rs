@@ -12,7 +12,7 @@ use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::statement::CreateTable;
 use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::statements::constraints::{SpecKind, WrittenConstraint, renamed};
-use meridian_planner_syntax::statements::domains::types_in;
+use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
@@ -53,7 +53,9 @@ impl DdlExecutor<'_> {
             TableAction::SetDefault { default, .. } => {
                 self.replace_default(&mut table, Domain::VALUE, default.as_deref(), catalog)?
             }
-            TableAction::ValidateConstraint { name } => return place_of(&table, name).map(drop),
+            TableAction::ValidateConstraint { name } => {
+                return place_of(&table, name).map(drop).or_else(|missing| self.session.skip_if(true, missing));
+            }
             TableAction::SetNotNull { not_null, .. } => table.schema.columns[0].not_null = *not_null,
             TableAction::AddConstraint(spec) => self.add_check(&mut table, spec, catalog).await?,
             TableAction::DropConstraint { name, if_exists, .. } => match place_of(&table, name) {
@@ -166,6 +168,12 @@ impl DdlExecutor<'_> {
         self.remove_objects(&domains, true, cancel).await?;
         self.remove_views(views_casting(object, &catalog), what, cascade, cancel).await?;
         let casts = |text: &str| casts_to(text, object, &catalog);
+        self.detach_code(&|_, expression| casts(&expression.text), what, cascade).await?;
+        let has_cast = |constraint: &&Constraint| match &constraint.kind {
+            ConstraintKind::Check(text) => casts(text),
+            ConstraintKind::Key(key) => key.parts.iter().chain(&key.condition).any(|text| casts(text)),
+            ConstraintKind::Index(_) | ConstraintKind::Foreign(_) => false,
+        };
         for table in catalog.tables() {
             for column in table.schema.columns.iter().filter(|column| column.user_type() != Some(object.oid)) {
                 let user = format!("column {} of table {}", column.name, table.name);
@@ -178,9 +186,7 @@ impl DdlExecutor<'_> {
                     self.set_default(table.id, &column.name, None).await?;
                 }
             }
-            for check in
-                table.constraints.iter().filter(|of| matches!(&of.kind, ConstraintKind::Check(text) if casts(text)))
-            {
+            for check in table.constraints.iter().filter(has_cast) {
                 self.cascade_to(cascade, what, &format!("constraint {} on table {}", check.name, table.name))?;
                 self.forget_constraint(table.id, &check.name).await?;
             }

@@ -7,17 +7,20 @@ use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::print::relation_constants;
+use meridian_planner_binder::tree::Query;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::{is_cast_to_text, replace_literals};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{Domain, Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
+use super::code_expressions::CodeExpression;
 use super::composites::all_texts;
 use super::dependents::is_relation;
 use super::domains::{table_of_domain, texts_of};
@@ -49,10 +52,18 @@ impl DdlExecutor<'_> {
                 self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(domain)), ..Object::clone(&object) })?;
             }
         }
+        for expression in self.code_expressions() {
+            let literals: Vec<_> = self
+                .places_in_code(from, &expression, catalog)
+                .into_iter()
+                .map(|place| (place, to.to_owned()))
+                .collect();
+            self.replace_code(&expression, replace_literals(&expression.text, &literals)?)?;
+        }
         Ok(())
     }
 
-    /// Drops the defaults and checks that name a relation, or rejects its DROP. The tables `dropped` go anyway.
+    /// Drops the definitions that name a relation, or rejects its DROP. The tables `dropped` go anyway.
     pub(super) async fn detach_relation(
         &mut self,
         relation: RelationPath<'_>,
@@ -83,10 +94,17 @@ impl DdlExecutor<'_> {
                 }
             }
         }
-        Ok(())
+        let uses = |ddl: &DdlExecutor<'_>, code: &CodeExpression| {
+            has_row_type(&code.text, relation) || !ddl.places_in_code(relation, code, &catalog).is_empty()
+        };
+        self.detach_code(&uses, what, cascade).await?;
+        let mut views = catalog.objects();
+        views.retain(|view| self.is_named_by_view(relation, view, &catalog));
+        let cancel = self.session.code.cancel();
+        self.remove_views(views, what, cascade, &cancel).await
     }
 
-    /// Like [`Self::detach_relation`], and also for the domains and views that use a sequence.
+    /// Like [`Self::detach_relation`], and also for the domains that use a sequence.
     pub(super) async fn detach_sequence(
         &mut self,
         sequence: &Object,
@@ -108,17 +126,32 @@ impl DdlExecutor<'_> {
                 self.remove_objects(&[object], true, cancel).await?;
             }
         }
-        let is_sequence =
-            |text: &str| Name::parse(text).is_ok_and(|name| is_relation(&name, &sequence.namespace, &sequence.name));
-        let mut views = catalog.objects();
-        views.retain(|object| match &object.kind {
-            ObjectKind::View(view) if may_name(&view.query, &sequence.name) => {
-                let query = self.bound_view(&view.query, &catalog);
-                query.iter().flat_map(relation_constants).any(|(_, text)| is_sequence(&text))
-            }
-            _ => false,
-        });
-        self.remove_views(views, what, cascade, cancel).await
+        Ok(())
+    }
+
+    /// False for a view that is being dropped.
+    fn is_named_by_view(&self, relation: RelationPath<'_>, object: &Object, catalog: &StatementCatalog) -> bool {
+        let ObjectKind::View(view) = &object.kind else { return false };
+        let oid = object.materialized().map_or(object.oid, |stored| stored.table.0);
+        if self.dropped_oids.contains(&oid) || !may_name(&view.query, relation.1) {
+            return false;
+        }
+        let query = view.query.contains('\'').then(|| self.bound_view(&view.query, catalog)).flatten();
+        has_row_type(&view.query, relation) || !literal_places(query.as_ref(), relation).is_empty()
+    }
+
+    fn places_in_code(
+        &self,
+        relation: RelationPath<'_>,
+        code: &CodeExpression,
+        catalog: &StatementCatalog,
+    ) -> Vec<Place> {
+        if !may_name(&code.text, relation.1) {
+            return Vec::new();
+        }
+        let mut places = literal_places(self.bound_code(&code.text, &code.scope, catalog).as_ref(), relation);
+        places.retain(|place| parse_expression(&code.text).is_ok_and(|tree| !is_cast_to_text(&tree, *place)));
+        places
     }
 
     fn redirected(
@@ -147,7 +180,7 @@ impl DdlExecutor<'_> {
         table: &Table,
         catalog: &StatementCatalog,
     ) -> Vec<Place> {
-        if !may_name(text, relation) {
+        if !text.contains('\'') || !may_name(text, relation) {
             return Vec::new();
         }
         // Earlier releases have stored names without a schema. The relation beside the table is the likeliest.
@@ -169,8 +202,18 @@ impl DdlExecutor<'_> {
     }
 }
 
+fn literal_places(query: Option<&Query>, (namespace, relation): RelationPath<'_>) -> Vec<Place> {
+    let is_meant = |text: &str| Name::parse(text).is_ok_and(|name| is_relation(&name, namespace, relation));
+    query.into_iter().flat_map(relation_constants).filter(|(_, text)| is_meant(text)).map(|(place, _)| place).collect()
+}
+
+/// A stored row type has its schema, unlike a built-in type such as `name`.
+fn has_row_type(text: &str, (namespace, relation): RelationPath<'_>) -> bool {
+    types_in(text).iter().any(|name| name.schema.is_some() && is_relation(name, namespace, relation))
+}
+
 /// Spares a DROP or a rename the binding of most definitions in the catalog.
 fn may_name(text: &str, relation: &str) -> bool {
     let words = relation.to_lowercase();
-    text.contains('\'') && words.split(['\'', '"', '\\']).all(|word| text.to_lowercase().contains(word))
+    words.split(['\'', '"', '\\']).all(|word| text.to_lowercase().contains(word))
 }

@@ -29,6 +29,17 @@ impl DdlExecutor<'_> {
             text.to_ascii_lowercase().contains(&letters) && calls_in(text).iter().any(|(_, called)| called.name == name)
         };
         self.keep_calls_of_views(name, &calls, before)?;
+        let after = self.session.current_catalog();
+        for code in self.code_expressions().iter().filter(|code| calls(&code.text)) {
+            let typed = |text: &str, catalog| self.bound_code(text, &code.scope, catalog).as_ref().map(print_value);
+            let Some(meant) = typed(&code.text, before) else { continue };
+            if typed(&code.text, &after).as_ref() != Some(&meant) {
+                if typed(&meant, &after).is_none() || typed(&meant, &after) != typed(&meant, before) {
+                    return Err(would_change(name, &code.owner_name()));
+                }
+                self.replace_code(code, meant)?;
+            }
+        }
         for stored in before.tables() {
             if !all_texts(&mut Table::clone(&stored)).any(|text| calls(text)) {
                 continue;
@@ -89,7 +100,7 @@ impl DdlExecutor<'_> {
     }
 }
 
-fn would_change(name: &str, caller: &str) -> SqlError {
+pub(super) fn would_change(name: &str, caller: &str) -> SqlError {
     SqlError::unsupported(format!("this overload of {name} would change the meaning of {caller}"))
         .with_hint("Give the routine another name, or other parameters.")
 }

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_binder::registry::Implementation;
 use meridian_planner_binder::tree::{Node, Query};
 use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
-use meridian_planner_syntax::routines::names::with_field_renamed;
+use meridian_planner_syntax::routines::expressions::{with_calls_renamed, with_column_renamed};
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -22,7 +21,9 @@ use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
+use super::code_expressions::CodeExpression;
 use super::composites::all_texts;
+use super::overloads::would_change;
 
 impl DdlExecutor<'_> {
     /// Drops what calls a routine, or refuses.
@@ -40,7 +41,11 @@ impl DdlExecutor<'_> {
         }
         // Only a bound text tells which overload it calls.
         let is_alone = catalog.routines(&name).len() == 1;
-        let is_called = |bound: Option<Query>| is_alone || bound.is_some_and(|query| calls_routine(&query, object.oid));
+        let is_called = |bound: Option<Query>| is_alone || !call_places(bound, object.oid).is_empty();
+        let uses = |ddl: &DdlExecutor<'_>, code: &CodeExpression| {
+            calls(&code.text, &name) && is_called(ddl.bound_code(&code.text, &code.scope, &catalog))
+        };
+        self.detach_code(&uses, what, cascade).await?;
         let mut views = views_calling(&catalog, &name);
         views.retain(
             |of| matches!(&of.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
@@ -72,6 +77,24 @@ impl DdlExecutor<'_> {
                     self.forget_constraint(table.id, &constraint.name).await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Makes conditions and defaults call a routine by its new name. `before` has it under the old one.
+    pub(crate) fn follow_routine(&mut self, oid: u32, to: &Name, before: &StatementCatalog) -> Result<(), SqlError> {
+        let after = self.session.current_catalog();
+        for code in self.code_expressions() {
+            let places: Vec<_> =
+                call_places(self.bound_code(&code.text, &code.scope, before), oid).into_iter().flatten().collect();
+            if places.is_empty() {
+                continue;
+            }
+            let text = with_calls_renamed(&code.text, &places, to)?;
+            if call_places(self.bound_code(&text, &code.scope, &after), oid).len() != places.len() {
+                return Err(would_change(&to.name, &code.owner_name()));
+            }
+            self.replace_code(&code, text)?;
         }
         Ok(())
     }
@@ -125,7 +148,7 @@ impl DdlExecutor<'_> {
             let mut trigger = old.clone();
             trigger.columns.iter_mut().filter(|name| *name == from).for_each(|name| to.clone_into(name));
             if let Some(condition) = &mut trigger.condition {
-                *condition = with_field_renamed(condition, from, to)?;
+                *condition = with_column_renamed(condition, from, to).unwrap_or_else(|_| condition.clone());
             }
             if trigger != *old {
                 found.push(Object { kind: ObjectKind::Trigger(trigger), ..Object::clone(object) });
@@ -152,18 +175,17 @@ fn calls(text: &str, name: &Name) -> bool {
     calls_in(text).iter().any(|(_, called)| called == name)
 }
 
-fn calls_routine(query: &Query, oid: u32) -> bool {
-    query.any(&mut |part, _| {
-        matches!(&part.node, Node::Call(call) if matches!(&call.function.implementation,
-            Implementation::Routine(routine) if routine.downcast_ref::<Callee>().is_some_and(|of| of.oid == oid)))
-    })
-}
-
-/// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
-pub(crate) fn qualify_calls(catalog: &StatementCatalog, text: &mut String) {
-    for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
-        if let Some(found) = catalog.routines(&name).first().filter(|_| !is_built_in(&name.name)) {
-            text.replace_range(range, &qualified(&found.namespace, &name.name));
+/// The places of a routine's calls, where they are known.
+fn call_places(query: Option<Query>, oid: u32) -> Vec<Option<Place>> {
+    let mut places = Vec::new();
+    query.unwrap_or_default().any(&mut |part, _| {
+        if let Node::Call(call) = &part.node
+            && let Implementation::Routine(routine) = &call.function.implementation
+            && routine.downcast_ref::<Callee>().is_some_and(|callee| callee.oid == oid)
+        {
+            places.push(part.place);
         }
-    }
+        false
+    });
+    places
 }

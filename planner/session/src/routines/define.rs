@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::yields;
 use meridian_planner_binder::types::{Enums, Field, Type};
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::{self, Datum};
 use meridian_planner_catalog::routines::function::pattern_of;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::is_built_in;
+use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_plpgsql::frame::CallFrame;
 use meridian_planner_syntax::name::Name;
@@ -26,7 +29,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{ColumnId, SqlType};
 
 use super::executor::interpreter;
-use crate::ddl::routine_dependents::{is_called_by_name, qualify_calls};
+use crate::ddl::routine_dependents::is_called_by_name;
 use crate::session::Session;
 
 impl Session {
@@ -68,7 +71,7 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let mut callee = resolved(routine.clone(), catalog)?;
-        self.define_defaults(&mut callee.routine, catalog);
+        self.define_defaults(&mut callee.routine, catalog)?;
         let callee = Arc::new(callee);
         let (routine, object) = (&callee.routine, self.stored_routine(&callee.routine)?);
         match holder(&object, routine, catalog) {
@@ -83,7 +86,7 @@ impl Session {
                 self.ddl().keep_calls(&routine.name.name, catalog).await?;
             }
         }
-        if is_built_in(&routine.name.name) {
+        if is_built_in(&routine.name.name) && !yields(&routine.name.name) {
             let message = format!("a built-in function has the same name; call this one as {}", routine.path());
             self.notice("WARNING", WARNING, message);
         }
@@ -151,20 +154,18 @@ impl Session {
             }
         }
         self.keep(Command::AlterObject(object))?;
-        self.ddl().keep_calls(&routine.name.name, catalog).await
+        self.ddl().keep_calls(&routine.name.name, catalog).await?;
+        if routine.name == before { Ok(()) } else { self.ddl().follow_routine(old.oid, &routine.name, catalog) }
     }
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
-    fn define_defaults(&self, routine: &mut Routine, catalog: &StatementCatalog) {
+    fn define_defaults(&self, routine: &mut Routine, catalog: &StatementCatalog) -> Result<(), SqlError> {
         for Parameter { default, type_name, .. } in &mut routine.parameters {
             let Some(text) = default else { continue };
-            qualify_calls(catalog, text);
-            *text = catalog.with_type_paths(text);
-            // A default that is not valid fails when it is used, as in released versions.
-            if let Ok(fixed) = self.planning(catalog).default_with_fixed_times(text, type_name) {
-                *text = fixed;
-            }
+            let scope = ExpressionScope::Parameter(type_name.clone());
+            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).code_expression(text, &scope)?;
         }
+        Ok(())
     }
 
     pub(super) fn keep_comment(&mut self, object: u32, text: &str) -> Result<(), SqlError> {

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::Type;
+use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::program::Sql;
@@ -23,7 +25,6 @@ use meridian_proto::table_lock::LockMode;
 
 use super::executor::interpreter;
 use crate::ddl::named_column;
-use crate::ddl::routine_dependents::qualify_calls;
 use crate::dml::constraint_checker::has_references;
 use crate::session::Session;
 
@@ -52,14 +53,10 @@ impl Session {
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
         if let Some(text) = &mut trigger.condition {
-            qualify_calls(catalog, text);
-            *text = catalog.with_type_paths(text);
+            let scope = ExpressionScope::Trigger(Arc::clone(&table));
+            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).code_expression(text, &scope)?;
         }
         self.check_condition(&trigger, &table, catalog)?;
-        if let Some(text) = &mut trigger.condition {
-            // Released versions accept subqueries here, which a condition of a table cannot have.
-            *text = self.planning(catalog).condition_with_fixed_times(text, &table).unwrap_or_else(|_| text.clone());
-        }
         self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {
             Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),

@@ -5,6 +5,7 @@ use arrow::array::Array;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::statement_text::split;
+use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
 use meridian_planner_plpgsql::frame::{CallFrame, ResultRows, VariableValue};
@@ -112,7 +113,7 @@ impl RoutineExecutor<'_> {
     fn runs_by_node(&self, statement: &Statement) -> bool {
         match statement {
             Statement::Explain { statement, .. } => self.runs_by_node(statement),
-            Statement::Query(_) => true,
+            Statement::Query(query) => !LoneCall::is_possible(query),
             Statement::Change(change) => {
                 let catalog = self.session.current_catalog();
                 let bound = self.session.planning(&catalog).bind_statement(&change.tree);

@@ -302,7 +302,7 @@ fn until_canceled(fetched: Outcome, cancel: CancellationToken) -> Outcome {
     Outcome::Rows { columns, schema, rows: with_cancel(rows, cancel), tag }
 }
 
-fn check_nested(statement: &Statement, is_reader: bool) -> Result<(), SqlError> {
+pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(), SqlError> {
     use Statement::{Begin, Commit, CopyFrom, CopyTo, Declare, DiscardAll, Release, Rollback, RollbackTo, Savepoint};
     match statement {
             Statement::Query(_) | Statement::Show { .. } | Statement::Refused(_) => Ok(()),

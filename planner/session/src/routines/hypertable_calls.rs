@@ -16,7 +16,7 @@ use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_proto::SqlType;
 
-use super::executor::{RoutineExecutor, interpreter};
+use super::executor::{RoutineExecutor, check_nested, interpreter};
 use crate::dispatch::{Described, or_texts};
 use crate::query::learn_of;
 use crate::stream::{collect, ready_within};
@@ -31,6 +31,9 @@ impl RoutineExecutor<'_> {
         let cancel = self.session.code.cancel();
         let catalog = self.session.catalog_now(&cancel).await?;
         let bound = self.session.planning(&catalog).with_parameters(parameters).bind_lone_call(query)?;
+        if bound.as_ref().is_some_and(LoneCall::needs_transaction) {
+            self.session.share_transaction();
+        }
         let Some(LoneCall { call, arguments, result }) = bound else {
             return self.session.select(query, parameters, &cancel).await;
         };
@@ -41,11 +44,21 @@ impl RoutineExecutor<'_> {
         for row in 0..arguments.count {
             let mut values: Vec<_> = callee.types.iter().map(Datum::null).collect();
             places.iter().zip(arguments.record(row).values).for_each(|(place, value)| values[*place] = value);
+            let nested = self.session.code.is_nested().then(|| self.call_text(&callee, &values));
             let statement = self.statement_of_call(&callee, values)?;
+            check_nested(&statement, self.session.is_reader())?;
+            // The query itself counts as no DDL.
+            if row == 0 && nested.is_none() && self.session.settings().text("log_statement") != "all" {
+                self.session.log_statement(&statement);
+            }
             // An argument may have opened a transaction, which ends with the query.
             let running = std::mem::take(&mut self.session.code.running);
             let outcome = Box::pin(self.session.run_statement(&statement, &[], &cancel)).await;
             self.session.code.running = running;
+            self.session.code.cache.invalidate();
+            if outcome.is_ok() {
+                self.session.audit(&statement, nested.as_deref(), &outcome);
+            }
             returned.push(interpreter(self.session).collect(outcome?).await?.columns);
         }
         let columns = callee.columns().into_iter().enumerate();
@@ -88,12 +101,16 @@ impl RoutineExecutor<'_> {
         callee: &Callee,
         values: Vec<Datum>,
     ) -> Result<Vec<Datum>, SqlError> {
-        let table = values[0].shown(&self.session.format()).unwrap_or_default();
-        let text = &format!("{}({table})", callee.routine.name.name);
+        let text = &self.call_text(callee, &values);
         let statement = &self.statement_of_call(callee, values)?;
         let outcome =
             self.run_nested(NestedStatement { statement, text, variables: &VariableValues::default() }).await?;
         Ok(interpreter(self.session).collect(outcome).await?.columns)
+    }
+
+    /// A call as the audit log shows it.
+    fn call_text(&self, callee: &Callee, values: &[Datum]) -> String {
+        format!("{}({})", callee.routine.name.name, values[0].shown(&self.session.format()).unwrap_or_default())
     }
 
     fn statement_of_call(&mut self, callee: &Callee, mut values: Vec<Datum>) -> Result<Statement, SqlError> {

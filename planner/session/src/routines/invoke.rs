@@ -40,7 +40,11 @@ impl RoutineExecutor<'_> {
                 CodeStatement::Define { tag, change } => {
                     Box::pin(self.session.define(tag, change)).await.map(|()| done(tag))
                 }
-                CodeStatement::RunJob(call) => self.run_job(call, parameters).await.map(|()| done("CALL")),
+                CodeStatement::RunJob(call)
+                    if !self.session.describing_catalog(true).await?.is_path_of_routine(&call.name) =>
+                {
+                    self.run_job(call, parameters).await.map(|()| done("CALL"))
+                }
                 CodeStatement::Do(program) => {
                     let may_commit = self.may_commit();
                     // Declarations are resolved in the current catalog, which must not lag.
@@ -49,7 +53,7 @@ impl RoutineExecutor<'_> {
                     let result = interpreter(self.session).run_anonymous(program).await;
                     self.session.resume(suspended, result.map(|()| done("DO"))).await
                 }
-                CodeStatement::Call(call) => {
+                CodeStatement::Call(call) | CodeStatement::RunJob(call) => {
                     let (callee, outputs) = self.call_procedure(call, parameters).await?;
                     let Some(columns) = output_columns(&callee) else { return Ok(done("CALL")) };
                     let schema = Arc::new(schema_of(&columns));
@@ -167,11 +171,13 @@ pub(crate) fn describe_code(
 ) -> Result<Described, SqlError> {
     let planning = session.planning(catalog).with_types(known);
     let columns = match code {
-        CodeStatement::Call(call) => {
+        CodeStatement::RunJob(call) if !catalog.is_path_of_routine(&call.name) => {
+            planning.bind_call(call, registry::procedures(&call.name.name)).map(|_| None)?
+        }
+        CodeStatement::Call(call) | CodeStatement::RunJob(call) => {
             let bound = planning.bind_call(call, &catalog.called_routines(&call.name)?)?;
             output_columns(&Candidate::of_call(&bound.call)?.callee)
         }
-        CodeStatement::RunJob(call) => planning.bind_call(call, registry::procedures(&call.name.name)).map(|_| None)?,
         CodeStatement::Do(_) | CodeStatement::Define { .. } => None,
     };
     let mut known = known.to_vec();

@@ -103,7 +103,6 @@ impl Session {
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => RetryPolicy::InTransaction,
             Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
-            Statement::HypertableQuery { needs_transaction: true, .. } => RetryPolicy::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
@@ -111,7 +110,6 @@ impl Session {
             | Statement::CloseCursor { .. }
             | Statement::Code(_)
             | Statement::Commit { .. }
-            | Statement::HypertableQuery { .. }
             | Statement::CreateExtension { .. }
             | Statement::CreateHypertable(_)
             | Statement::Database(_)

@@ -19,7 +19,9 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
         ast::Statement::AlterTable(alter) => alter_table(alter),
         ast::Statement::CreateIndex(index) => {
             create_index(index);
-            reject(&[(modifiers(Keyword::INDEX).any(|word| word != Keyword::UNIQUE), "this modifier of CREATE INDEX")])
+            let has_modifier = modifiers(Keyword::INDEX).any(|word| word != Keyword::UNIQUE);
+            ignore(&[(has_modifier, "a modifier of CREATE INDEX")]);
+            reject(&[(has_modifier && index.unique, "this modifier of CREATE UNIQUE INDEX")])
         }
 
         ast::Statement::CreateSchema {
@@ -30,12 +32,19 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
             options,
             default_collate_spec,
             clone,
-        } => reject(&[
-            (*or_replace || modifiers(Keyword::SCHEMA).next().is_some(), "a modifier of CREATE SCHEMA"),
-            (with.is_some() || options.is_some(), "an option of a schema"),
-            (default_collate_spec.is_some(), "DEFAULT COLLATE"),
-            (clone.is_some(), "CLONE"),
-        ]),
+        } => {
+            // An existing schema is an error in spite of OR REPLACE.
+            ignore(&[
+                (*or_replace, "OR REPLACE of a schema"),
+                (with.is_some() || options.is_some(), "an option of a schema"),
+            ]);
+            let has_modifier = modifiers(Keyword::SCHEMA).any(|word| !matches!(word, Keyword::OR | Keyword::REPLACE));
+            reject(&[
+                (has_modifier, "a modifier of CREATE SCHEMA"),
+                (default_collate_spec.is_some(), "DEFAULT COLLATE"),
+                (clone.is_some(), "CLONE"),
+            ])
+        }
         // No other kind of definition is taken from sqlparser.
         _ => ControlFlow::Continue(()),
     }
@@ -113,17 +122,25 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
     };
     columns.iter().try_for_each(column)?;
     constraints.iter().try_for_each(constraint)?;
+    let adds_columns = match hive_distribution {
+        ast::HiveDistributionStyle::PARTITIONED { columns } => {
+            columns.iter().any(|column| column.data_type != ast::DataType::Unspecified)
+        }
+        other => *other != ast::HiveDistributionStyle::NONE,
+    };
     ignore(&[
+        (*hive_distribution != ast::HiveDistributionStyle::NONE, "PARTITIONED BY"),
+        (hive_formats.is_some(), "a file format of a table"),
+        (*backup == Some(false), "BACKUP NO"),
         (*strict, "STRICT"),
         (*without_rowid, "WITHOUT ROWID"),
         (order_by.is_some() || sortkey.is_some(), "a sort key of a table"),
         (clustered_by.is_some() || diststyle.is_some() || distkey.is_some(), "a distribution of a table"),
     ]);
     reject(&[
-        (*hive_distribution != ast::HiveDistributionStyle::NONE, "PARTITIONED BY"),
-        (hive_formats.is_some(), "a file format or location of a table"),
+        (adds_columns, "PARTITIONED BY with new columns"),
+        (hive_formats.as_ref().is_some_and(|format| format.location.is_some()), "a location of a table"),
         (on_cluster.is_some(), "ON CLUSTER"),
-        (*backup == Some(false), "BACKUP NO"),
     ])
 }
 

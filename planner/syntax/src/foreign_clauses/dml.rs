@@ -38,8 +38,11 @@ pub(super) fn insert(insert: &ast::Insert) -> ClauseCheck {
         multi_table_else_clause,
     } = insert;
     // A conflict aborts the statement and its transaction in any case.
-    let aborts = matches!(or, None | Some(ast::SqliteOnConflict::Abort | ast::SqliteOnConflict::Rollback));
-    ignore(&[(or.is_some(), "OR ABORT or OR ROLLBACK")]);
+    let aborts = matches!(
+        or,
+        None | Some(ast::SqliteOnConflict::Abort | ast::SqliteOnConflict::Fail | ast::SqliteOnConflict::Rollback)
+    );
+    ignore(&[(or.is_some(), "OR ABORT, FAIL or ROLLBACK")]);
     let has_several_tables = multi_table_insert_type.is_some()
         || !multi_table_into_clauses.is_empty()
         || !multi_table_when_clauses.is_empty()

@@ -6,14 +6,22 @@ use sqlparser::ast::{self, DataType, Expr};
 
 use super::rejection::{ClauseCheck, reject};
 use crate::ignored_clauses::ignore;
-use crate::types::element_type;
+use crate::types::{element_type, has_foreign_schema};
 
 pub(super) fn expression(expr: &Expr) -> ClauseCheck {
     match expr {
         Expr::Function(function) => call(function),
         Expr::Like { negated: _, any, expr: _, pattern, escape_char }
         | Expr::ILike { negated: _, any, expr: _, pattern, escape_char } => {
-            reject(&[(escape_char.is_some() && (*any || is_quantified(pattern)), "ESCAPE with ANY or ALL")])
+            let escape = escape_char.as_deref().filter(|_| *any || is_quantified(pattern));
+            let is_default =
+                matches!(escape, Some(Expr::Value(letter)) if letter.clone().into_string().as_deref() == Some("\\"));
+            ignore(&[(is_default, "ESCAPE with ANY or ALL")]);
+            reject(&[(escape.is_some() && !is_default, "ESCAPE with ANY or ALL")])
+        }
+        Expr::Collate { expr: _, collation } => {
+            ignore(&[(has_foreign_schema(collation), "the schema of a collation")]);
+            ControlFlow::Continue(())
         }
         Expr::SimilarTo { negated: _, expr: _, pattern, escape_char: _ } => {
             reject(&[(is_quantified(pattern), "SIMILAR TO with SOME or ALL")])
@@ -69,7 +77,7 @@ fn call(call: &ast::Function) -> ClauseCheck {
     } = call;
     // sqlparser reads these forms of the grammar as calls.
     let is_form = is_keyword(name, &["all", "some", "row"]);
-    ignore(&[(is_form && null_treatment.is_some(), "IGNORE NULLS or RESPECT NULLS")]);
+    ignore(&[(is_keyword(name, &["all", "some"]) && null_treatment.is_some(), "IGNORE NULLS or RESPECT NULLS")]);
     reject(&[
         (*parameters != ast::FunctionArguments::None, "a second list of arguments"),
         (is_form && has_aggregate_clause(call), "an aggregate's clause with ALL, SOME or ROW"),

@@ -24,11 +24,14 @@ pub(super) fn query(query: &ast::Query) -> ClauseCheck {
     for cte in with.iter().flat_map(|with| &with.cte_tables) {
         let ast::Cte { alias, query: _, from, materialized: _, closing_paren_token: _ } = cte;
         reject(&[(from.is_some(), "FROM after a WITH query")])?;
-        table_alias(Some(alias), false)?;
+        table_alias(Some(alias))?;
     }
     match limit_clause {
         Some(ast::LimitClause::LimitOffset { limit, offset: _, limit_by }) => {
-            reject(&[(!limit_by.is_empty(), "LIMIT BY"), (limit.is_some() && fetch.is_some(), "LIMIT with FETCH")])?;
+            let second = fetch.as_ref().filter(|_| limit.is_some());
+            let differs = second.is_some_and(|fetch| fetch.with_ties || fetch.quantity != *limit);
+            ignore(&[(second.is_some(), "FETCH beside an equal LIMIT")]);
+            reject(&[(!limit_by.is_empty(), "LIMIT BY"), (differs, "LIMIT with FETCH")])?;
         }
         other => reject(&[(other.is_some(), "LIMIT with a comma")])?,
     }
@@ -141,32 +144,37 @@ pub(super) fn table_factor(factor: &ast::TableFactor) -> ClauseCheck {
                 (sample.is_some() && args.is_some(), "TABLESAMPLE after a function"),
             ])?;
             sample.iter().try_for_each(table_sample)?;
-            table_alias(alias.as_ref(), args.is_some())
+            table_alias(alias.as_ref())
         }
         ast::TableFactor::Derived { lateral: _, subquery: _, alias, sample } => {
             reject(&[(sample.is_some(), "TABLESAMPLE after a subquery")])?;
-            table_alias(alias.as_ref(), false)
+            table_alias(alias.as_ref())
         }
         ast::TableFactor::UNNEST { alias, array_exprs: _, with_offset, with_offset_alias, with_ordinality: _ } => {
             reject(&[(*with_offset || with_offset_alias.is_some(), "WITH OFFSET")])?;
-            table_alias(alias.as_ref(), true)
+            table_alias(alias.as_ref())
         }
         ast::TableFactor::Function { lateral: _, name: _, args: _, with_ordinality: _, alias } => {
-            table_alias(alias.as_ref(), true)
+            table_alias(alias.as_ref())
         }
         ast::TableFactor::NestedJoin { table_with_joins, alias } => {
             joins(table_with_joins);
-            table_alias(alias.as_ref(), false)
+            table_alias(alias.as_ref())
         }
         // The binder rejects all other kinds.
         _ => ControlFlow::Continue(()),
     }
 }
 
-/// Whether a hint asks for no more than each statement does: reads take no row locks, and writes lock single rows.
+/// Whether a hint only chooses a plan, or asks for no more locks than each statement takes.
 fn is_harmless_hint(hint: &ast::Expr) -> bool {
-    let ast::Expr::Identifier(hint) = hint else { return false };
-    ["nolock", "readuncommitted", "readcommitted", "rowlock"].iter().any(|name| hint.value.eq_ignore_ascii_case(name))
+    const HINTS: &str = "nolock readuncommitted readcommitted rowlock paglock index forceseek forcescan noexpand";
+    let name = match hint {
+        ast::Expr::Identifier(name) => Some(name),
+        ast::Expr::Function(call) => call.name.0.first().and_then(ast::ObjectNamePart::as_ident),
+        _ => None,
+    };
+    name.is_some_and(|name| HINTS.split(' ').any(|known| name.value.eq_ignore_ascii_case(known)))
 }
 
 fn table_sample(sample: &ast::TableSampleKind) -> ClauseCheck {
@@ -175,8 +183,9 @@ fn table_sample(sample: &ast::TableSampleKind) -> ClauseCheck {
     reject(&[(bucket.is_some(), "BUCKET in TABLESAMPLE"), (offset.is_some(), "OFFSET in TABLESAMPLE")])
 }
 
-fn table_alias(alias: Option<&ast::TableAlias>, is_of_function: bool) -> ClauseCheck {
-    let Some(ast::TableAlias { explicit: _, name: _, columns, at }) = alias else { return ControlFlow::Continue(()) };
-    let has_types = columns.iter().any(|ast::TableAliasColumnDef { name: _, data_type }| data_type.is_some());
-    reject(&[(at.is_some(), "AT after an alias"), (has_types && !is_of_function, "a type in a list of column aliases")])
+fn table_alias(alias: Option<&ast::TableAlias>) -> ClauseCheck {
+    let Some(ast::TableAlias { explicit: _, name: _, columns: _, at }) = alias else {
+        return ControlFlow::Continue(());
+    };
+    reject(&[(at.is_some(), "AT after an alias")])
 }

@@ -1,6 +1,5 @@
 //! The spellings by which a statement may name a variable. Only the binder decides whether it does.
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, AccessExpr, Expr, SelectItem};
 use sqlparser::tokenizer::{Location, Token};
@@ -8,7 +7,7 @@ use sqlparser::tokenizer::{Location, Token};
 use crate::name::identifier;
 use crate::output_names::HIDDEN;
 use crate::spellings::ALL_FIELDS;
-use crate::tokens::{Cursor, offset_of, tokenize};
+use crate::tokens::{Cursor, tokenize};
 
 /// An expression such as `a`, `a.b`, `$1` or `(a).b`.
 pub struct WrittenName {
@@ -108,21 +107,4 @@ pub fn lone_expression(query: &ast::Query) -> Option<&Expr> {
         || [&select.selection, &select.having, &select.qualify].iter().any(|condition| condition.is_some())
         || !matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if keys.is_empty());
     (!has_clause).then_some(expr)
-}
-
-/// The WHEN condition of a trigger, with another name for a field of OLD and NEW.
-pub fn with_field_renamed(condition: &str, from: &str, to: &str) -> Result<String, SqlError> {
-    let tokens = tokenize(condition)?;
-    let mut renamed = condition.to_owned();
-    for start in (0..tokens.len()).rev().filter(|at| *at == 0 || tokens[at - 1].token != Token::Period) {
-        let mut cursor = Cursor::new(condition, &tokens[start..]);
-        let is_row = cursor.identifier().is_ok_and(|name| name == "old" || name == "new");
-        let _ = cursor.eat(&Token::RParen);
-        if is_row && next_field(&mut cursor).as_deref() == Some(from) {
-            let span = tokens[tokens.len() - cursor.rest().len() - 1].span;
-            let range = offset_of(condition, span.start)..offset_of(condition, span.end);
-            renamed.replace_range(range, &quote_identifier(to));
-        }
-    }
-    Ok(renamed)
 }

@@ -6,6 +6,7 @@ use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::tokens::{Cursor, tokenize};
 
@@ -101,6 +102,7 @@ impl Parameter {
         let type_name = text_until(cursor, &[",", ")", "default", "="])?.to_owned();
         let has_default = cursor.eat_word("default") || cursor.eat(&Token::Eq);
         let default = has_default.then(|| text_until(cursor, &[",", ")"]).map(str::to_owned)).transpose()?;
+        ignore(&[(has_default && mode == Mode::Out, "the default of an OUT parameter")]);
         Ok(Self { mode, name, type_name, default })
     }
 
@@ -154,7 +156,9 @@ impl Routine {
         let mut body = None;
         while !cursor.is_end() {
             if cursor.eat_word("as") {
-                body = list(cursor, string)?.pop();
+                let mut bodies = list(cursor, string)?;
+                ignore(&[(body.is_some() || bodies.len() > 1, "a body before the last one")]);
+                body = bodies.pop();
             } else if cursor.eat_word("language") {
                 routine.language = language(cursor)?;
             } else if cursor.eat_word("return") {
@@ -171,10 +175,10 @@ impl Routine {
     pub fn alter(&mut self, options: &str) -> Result<(), SqlError> {
         let tokens = tokenize(options)?;
         let mut cursor = Cursor::new(options, &tokens);
-        while !cursor.is_end() && !cursor.is_word("restrict") {
+        while !cursor.is_end() && !cursor.eat_word("restrict") {
             self.read_option(&mut cursor)?;
         }
-        Ok(())
+        cursor.expect_end()
     }
 
     fn read_option(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
@@ -198,8 +202,14 @@ impl Routine {
                 }
             }
             // Hints for PostgreSQL's planner.
-            "cost" | "rows" | "parallel" | "not" => cursor.skip(1),
-            "leakproof" | "external" => {}
+            "cost" | "rows" if constant(cursor)?.parse::<f64>().is_ok() => note_ignored("COST or ROWS of a routine"),
+            "parallel" if ["safe", "restricted", "unsafe"].iter().any(|word| cursor.eat_word(word)) => {
+                note_ignored("PARALLEL")
+            }
+            "leakproof" => note_ignored("LEAKPROOF"),
+            "not" if cursor.eat_word("leakproof") => {}
+            "not" if cursor.identifier().is_ok() => note_ignored("NOT before an option of a routine"),
+            "external" => {}
             "begin" => {
                 return Err(
                     SqlError::unsupported("BEGIN ATOMIC is not supported").with_hint("Write the body as a string.")

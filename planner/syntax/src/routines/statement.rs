@@ -9,7 +9,8 @@ use super::program::Program;
 use super::reading::{ahead, list, name, string, text_until};
 use super::routine::{Routine, RoutineName, language};
 use super::trigger::CreateTrigger;
-use crate::calls::PROCEDURES;
+use crate::calls::{PROCEDURES, function_name};
+use crate::ignored_clauses::ignore;
 use crate::name::{Name, object_name};
 use crate::tokens::Cursor;
 
@@ -116,7 +117,7 @@ impl CodeStatement {
         let call = Call::of_query(query)?;
         match call.name.name.as_str() {
             "run_job" if call.arguments.len() == 1 => Some(Self::RunJob(call)),
-            name if PROCEDURES.contains(&name) => None,
+            name if PROCEDURES.contains(&name) && function_name(&call.name.to_tree()).is_some() => None,
             _ => Some(Self::Call(call)),
         }
     }
@@ -139,7 +140,10 @@ impl Call {
         else {
             return None;
         };
-        Some(Self { name: object_name(name).ok()?, arguments: list.args.clone() })
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+        let is_distinct = *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
+        ignore(&[(is_distinct || !clauses.is_empty(), "DISTINCT or ORDER BY outside of an aggregate")]);
+        Some(Self { name: object_name(name).ok()?, arguments: args.clone() })
     }
 }
 
@@ -173,7 +177,10 @@ fn change_routine(cursor: &mut Cursor, verb: &str, noun: &str) -> Result<Option<
     } else if cursor.eat_words(&["set", "schema"]) {
         RoutineChange::Move(cursor.identifier()?)
     } else {
-        RoutineChange::Options(text_until(cursor, &[])?.to_owned())
+        let options = text_until(cursor, &[])?;
+        // Syntax errors and notices belong to the parsing of the statement.
+        Routine::default().alter(options).map_err(SqlError::without_place)?;
+        RoutineChange::Options(options.to_owned())
     };
     Ok(Some(Definition::AlterRoutine(name, change)))
 }

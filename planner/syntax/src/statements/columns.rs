@@ -5,18 +5,19 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Generated, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 
 use super::constraints;
 use super::constraints::WrittenConstraint;
 use super::sequences::{of_type, serial_type, with_options};
+use crate::ignored_clauses::note_ignored;
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
 use crate::trees::bare;
-use crate::types::{element_type, is_bytewise, modifier, sql_type};
+use crate::types::{element_type, has_foreign_schema, is_bytewise, modifier, sql_type};
 
 #[derive(Clone, Debug)]
 pub struct NewColumn {
@@ -135,7 +136,16 @@ impl NewColumn {
         match option {
             ColumnOption::Null | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
             ColumnOption::NotNull | ColumnOption::PrimaryKey(_) => self.column.not_null = true,
-            ColumnOption::Collation(collation) if is_bytewise(collation) => {}
+            ColumnOption::Collation(collation) if is_bytewise(collation) && !has_foreign_schema(collation) => {
+                if !matches!(self.column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_)) {
+                    return Err(SqlError::new(DATATYPE_MISMATCH, "collations are only supported by string types"));
+                }
+            }
+            ColumnOption::Default(Expr::Value(constant))
+                if constant.value == ast::Value::Null && self.sequence.is_some() && self.generated.is_none() =>
+            {
+                note_ignored("DEFAULT NULL of a serial column")
+            }
             ColumnOption::Default(value) => self.set_value(ColumnValue::Default(value.clone()))?,
             // sqlparser demands STORED after an expression.
             ColumnOption::Generated {

@@ -5,14 +5,13 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::object::Domain;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
-use sqlparser::tokenizer::Token;
 
 use super::alter_table::{TableAction, alter_table};
 use super::columns::{ColumnValue, create_table};
 use super::constraints::WrittenConstraint;
 use crate::name::Name;
 use crate::statement::{CreateObject, NewObject, ObjectChange, Statement};
-use crate::tokens::{Cursor, tokenize};
+use crate::tokens::Cursor;
 use crate::trees::parse_within;
 
 /// `CREATE DOMAIN name [AS] type [DEFAULT value] [NOT NULL] [[CONSTRAINT name] CHECK (condition)]...`
@@ -57,17 +56,4 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
 /// Parses the rest of a statement between two texts.
 pub(super) fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
     parse_within(cursor.text, before, cursor.rest(), after)
-}
-
-/// The names of the types in the casts of a stored text, and perhaps some aliases.
-#[must_use]
-pub fn types_in(text: &str) -> Vec<Name> {
-    let tokens = tokenize(text).unwrap_or_default();
-    let name_after = |at: usize| {
-        let mut cursor = Cursor::new(text, &tokens[at..]);
-        let is_short = cursor.eat(&Token::DoubleColon);
-        let (schema, name) = (is_short || cursor.eat_word("as")).then(|| cursor.qualified().ok()).flatten()?;
-        (is_short || cursor.eat(&Token::RParen) || cursor.eat(&Token::LBracket)).then_some(Name { schema, name })
-    };
-    (0..tokens.len()).filter_map(name_after).collect()
 }

@@ -3,6 +3,7 @@
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
+use crate::ignored_clauses::note_ignored;
 use crate::statement::Statement;
 use crate::tokens::Cursor;
 
@@ -16,6 +17,7 @@ pub(crate) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlErro
         if cursor.eat_word("schema") {
             schema = Some(cursor.identifier()?);
         } else if cursor.eat_word("version") {
+            note_ignored("VERSION of an extension");
             if cursor.string().is_none() {
                 cursor.identifier()?;
             }

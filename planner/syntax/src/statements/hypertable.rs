@@ -1,5 +1,4 @@
-//! Marks the queries that count as DDL, since they call `create_hypertable` or its kin. The binder decides what a call
-//! means.
+//! The arguments of `create_hypertable` and its kin, and the form of a query that may consist of one such call.
 
 use meridian_pgtypes::parse_interval;
 use meridian_planner_base::error::SqlError;
@@ -7,26 +6,16 @@ use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE}
 use meridian_proto::time::US_PER_DAY;
 use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, SelectItem, TableFactor};
 
-use crate::calls::function_name;
-use crate::statement::{ChunkInterval, Query, Statement};
+use crate::statement::ChunkInterval;
 
 pub const FUNCTIONS: [&str; 4] =
     ["create_hypertable", "create_distributed_hypertable", "add_dimension", "set_number_partitions"];
 
-/// The statement of a query whose only column or first relation is a call of one of [`FUNCTIONS`].
-pub(crate) fn find_call(query: &ast::Query) -> Option<Statement> {
-    let select = query.body.as_select()?;
-    let is_column =
-        |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::UnnamedExpr(Expr::Identifier(_)));
-    let (name, needs_transaction) = match (select.projection.as_slice(), select.from.as_slice()) {
-        (
-            [
-                SelectItem::UnnamedExpr(Expr::Function(call))
-                | SelectItem::ExprWithAlias { expr: Expr::Function(call), alias: _ },
-            ],
-            from,
-        ) => (&call.name, !from.is_empty()),
-        (items, [from])
+/// The name of the function that is a query's only relation, and of that which is its only column.
+pub fn lone_call_names(query: &ast::Query) -> [Option<&ast::ObjectName>; 2] {
+    let Some(select) = query.body.as_select() else { return [None, None] };
+    let relation = match select.from.as_slice() {
+        [from]
             if let TableFactor::Table {
                 name,
                 args: Some(_),
@@ -40,13 +29,18 @@ pub(crate) fn find_call(query: &ast::Query) -> Option<Statement> {
                 index_hints: _,
             } = &from.relation =>
         {
-            (name, !items.iter().all(is_column) || select.selection.is_some())
+            Some(name)
         }
-        _ => return None,
+        _ => None,
     };
-    let name = function_name(name)?;
-    let function = FUNCTIONS.into_iter().find(|known| *known == name)?;
-    Some(Statement::HypertableQuery { function, query: Query::of_tree(query.clone().into()), needs_transaction })
+    let column = match select.projection.as_slice() {
+        [
+            SelectItem::UnnamedExpr(Expr::Function(call))
+            | SelectItem::ExprWithAlias { expr: Expr::Function(call), alias: _ },
+        ] => Some(&call.name),
+        _ => None,
+    };
+    [relation, column]
 }
 
 pub fn argument_name(arg: &FunctionArg) -> Option<String> {

@@ -8,6 +8,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::alter_table::{TableAction, TableChange};
 use super::compression_settings::{Definition, boolean, definitions, invalid};
 use super::create_table::{column_names, placed};
+use crate::ignored_clauses::ignore;
 use crate::name::Name;
 use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
 use crate::tokens::Cursor;
@@ -22,12 +23,15 @@ const CHECK_OPTION: &str = "check_option";
 pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError> {
     let cursor = &mut Cursor::new(start.text, start.rest());
     cursor.skip(1);
-    let replaces = cursor.eat_words(&["or", "replace"]);
+    let replaces = cursor.eat_words(&["or", "replace"]) || cursor.eat_words(&["or", "alter"]);
+    let has_algorithm = cursor.eat_word("algorithm") && cursor.eat(&Token::Eq) && cursor.identifier().is_ok();
+    let has_security = cursor.eat_words(&["sql", "security", "definer"]);
     let has_scope = cursor.eat_word("local") || cursor.eat_word("global");
     let is_temporary = cursor.eat_word("temp") || cursor.eat_word("temporary");
     if (has_scope && !is_temporary) || !cursor.eat_word("view") {
         return Ok(None);
     }
+    ignore(&[(has_algorithm, "ALGORITHM"), (has_security, "SQL SECURITY DEFINER")]);
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };

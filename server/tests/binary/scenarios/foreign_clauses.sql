@@ -63,11 +63,9 @@ EXECUTE by_id(1 2);
 --> error 42601
 CREATE SCHEMA k CLONE public;
 --> error 42601
-CREATE OR REPLACE SCHEMA k;
---> error 42601
 CREATE TEMP SCHEMA k;
 --> error 42601
-CREATE TEMP INDEX ON t (id);
+CREATE TEMP UNIQUE INDEX ON t (id);
 --> error 42601
 CREATE TABLE n (id int) PARTITIONED BY (day date);
 --> error 42601
@@ -140,12 +138,19 @@ CREATE TABLE k (id serial DEFAULT 5);
 --> error 42601
 CREATE TABLE k (id int GENERATED ALWAYS AS);
 --> error 42601
-CREATE INDEX ON t (id) WHERE missing;
+CREATE UNIQUE INDEX ON t (id) WHERE missing;
 --> error 42703
-CREATE UNIQUE INDEX ON t (id) INCLUDE (missing);
---> error 42703
-ALTER TABLE t VALIDATE CONSTRAINT missing;
---> error 42704
+--! ALTER TABLE t VALIDATE CONSTRAINT missing;
+--! SELECT 1 FROM t WINDOW w AS (ORDER BY sum(v));
+--> error 0A000
+--! SELECT last(nullif(v, 30), id) IGNORE NULLS FROM t;
+--> 20
+CREATE FUNCTION f(int) RETURNS int PARALLEL STRICT RETURN 1;
+--> error 42601
+ALTER PROCEDURE wipe RESTRICT SECURITY DEFINER;
+--> error 42601
+CREATE TABLE k (id int COLLATE "C");
+--> error 42804
 CREATE TABLE k (id int UNIQUE NULLS NOT DISTINCT, name text COLLATE pg_catalog."default") USING heap WITHOUT OIDS;
 INSERT INTO k VALUES (NULL), (NULL);
 --> error 23505

@@ -1,0 +1,141 @@
+//! The conditions of triggers and the defaults of parameters. Like the expressions of a table, they follow the objects
+//! that they name through renames, and keep them from being dropped.
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::tree::Query;
+use meridian_planner_catalog::routines::lookup::definition_of;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::stored::ExpressionScope;
+use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::routines::expressions::parse_code_expression;
+use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{Object, ObjectKind, StoredRoutine, Trigger};
+
+use super::DdlExecutor;
+use super::definitions::within_view;
+
+pub(super) struct CodeExpression {
+    /// The trigger or the routine.
+    owner: Arc<Object>,
+    /// The position of a routine's parameter.
+    position: usize,
+    pub scope: ExpressionScope,
+    /// The printed tree, which is always one expression.
+    pub text: String,
+}
+
+impl CodeExpression {
+    pub(super) fn owner_name(&self) -> String {
+        match &self.owner.kind {
+            ObjectKind::Trigger(trigger) => format!("trigger {}", trigger.name),
+            _ => format!("function {}", self.owner.name),
+        }
+    }
+}
+
+impl DdlExecutor<'_> {
+    pub(super) fn code_expressions(&self) -> Vec<CodeExpression> {
+        let catalog = self.session.current_catalog();
+        let mut found = Vec::new();
+        for owner in catalog.objects() {
+            let mut add = |position, scope, stored: &str| {
+                let text = parse_code_expression(stored).map(|tree| sql_text(&tree));
+                found.extend(text.map(|text| CodeExpression { owner: Arc::clone(&owner), position, scope, text }));
+            };
+            match &owner.kind {
+                ObjectKind::Trigger(Trigger { table, condition: Some(condition), .. }) => {
+                    if let Some(table) = catalog.table(*table).filter(|_| !catalog.overlay.dropped.contains(table)) {
+                        add(0, ExpressionScope::Trigger(table), condition);
+                    }
+                }
+                // The search for the word spares each DROP the parsing of most routines.
+                ObjectKind::Routine(stored) if stored.definition.contains(" DEFAULT ") => {
+                    let parameters = definition_of(&owner).into_iter().flat_map(|routine| routine.parameters);
+                    for (position, parameter) in parameters.enumerate() {
+                        if let Some(default) = parameter.default {
+                            add(position, ExpressionScope::Parameter(parameter.type_name), &default);
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
+    /// `None` if the expression is not valid in this catalog.
+    pub(super) fn bound_code(&self, text: &str, scope: &ExpressionScope, catalog: &StatementCatalog) -> Option<Query> {
+        let tree = parse_expression(text).ok()?;
+        uninterrupted(|| self.session.planning(&within_view(catalog)).bind_code_expression(&tree, scope).ok())
+    }
+
+    /// Gives an expression a new text.
+    pub(super) fn replace_code(&mut self, expression: &CodeExpression, text: String) -> Result<(), SqlError> {
+        if text == expression.text {
+            return Ok(());
+        }
+        // Another default of the routine may have got its new text already.
+        let current = self.session.current_catalog().objects();
+        let owner = current.iter().find(|object| object.oid == expression.owner.oid).unwrap_or(&expression.owner);
+        let kind = match &owner.kind {
+            ObjectKind::Trigger(trigger) => ObjectKind::Trigger(Trigger { condition: Some(text), ..trigger.clone() }),
+            _ => {
+                let mut routine = definition_of(owner)?;
+                if let Some(parameter) = routine.parameters.get_mut(expression.position) {
+                    parameter.default = Some(text);
+                }
+                ObjectKind::Routine(StoredRoutine { definition: routine.definition(), name: routine.name.name })
+            }
+        };
+        self.keep_altered(Object { kind, ..Object::clone(owner) })
+    }
+
+    /// Drops the triggers and routines with an expression that uses `what`, or rejects its DROP.
+    pub(super) async fn detach_code(
+        &mut self,
+        uses: &(dyn Fn(&DdlExecutor<'_>, &CodeExpression) -> bool + Sync),
+        what: &str,
+        cascade: bool,
+    ) -> Result<(), SqlError> {
+        for expression in self.code_expressions() {
+            if uses(self, &expression) {
+                self.remove_owner(expression, what, cascade).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove_owner(
+        &mut self,
+        expression: CodeExpression,
+        what: &str,
+        cascade: bool,
+    ) -> Result<(), SqlError> {
+        if self.dropped_oids.contains(&expression.owner.oid)
+            || expression.owner.owning_table().is_some_and(|table| self.dropped_oids.contains(&table.0))
+        {
+            return Ok(());
+        }
+        self.cascade_to(cascade, what, &expression.owner_name())?;
+        let cancel = self.session.code.cancel();
+        self.remove_objects(&[expression.owner], true, &cancel).await
+    }
+
+    /// Rejects new types of columns with which the condition of a trigger would fail for every row.
+    pub(super) fn check_conditions(&self, after: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let retyped = ExpressionScope::Trigger(Arc::new(after.clone()));
+        for CodeExpression { owner, scope, text, .. } in self.code_expressions() {
+            if owner.owning_table() == Some(after.id)
+                && self.bound_code(&text, &retyped, catalog).is_none()
+                && self.bound_code(&text, &scope, catalog).is_some()
+            {
+                return Err(SqlError::unsupported("cannot alter type of a column used in a trigger definition"));
+            }
+        }
+        Ok(())
+    }
+}
