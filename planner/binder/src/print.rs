@@ -47,6 +47,8 @@ struct Printer<'a> {
     /// The queries around the expression at hand, the innermost last.
     levels: Vec<Level<'a>>,
     used: HashSet<(Name, String)>,
+    /// The paths of relations that literals name. A cast to `text` would make their lookup a late one.
+    relation_paths: Vec<String>,
 }
 
 struct Level<'a> {
@@ -63,6 +65,8 @@ pub fn print(query: &Query, style: Style, naming: Option<Naming<'_>>) -> String 
 #[must_use]
 pub fn print_value(query: &Query) -> String {
     let mut printer = Printer::new(query, Style::Typed, None);
+    let named = relation_constants(query).into_iter().map(|(_, path)| path);
+    printer.relation_paths = named.filter(|path| Name::parse(path).is_ok_and(|name| name.schema.is_some())).collect();
     printer.enter(query);
     query.targets.first().map(|value| printer.expr(value)).unwrap_or_default()
 }
@@ -81,7 +85,7 @@ impl<'a> Printer<'a> {
         query.visit(&mut |level| {
             column_names.extend(level.relations.iter().flat_map(|of| &of.columns).map(|column| column.name.clone()));
         });
-        Self { style, naming, column_names, levels: Vec::new(), used: HashSet::new() }
+        Self { style, naming, column_names, levels: Vec::new(), used: HashSet::new(), relation_paths: Vec::new() }
     }
 
     fn level(&self, up: usize) -> &Level<'a> {

@@ -21,6 +21,7 @@ impl<'a> Printer<'a> {
         match &value.node {
             Node::Column(column) => self.column(*column),
             Node::Literal(text) => text.as_deref().map_or_else(|| "NULL".to_owned(), quoted),
+            Node::Constant(ScalarValue::Utf8(Some(path))) if self.relation_paths.contains(path) => quoted(path),
             Node::Constant(scalar) => constant(scalar, value, self.style),
             Node::Parameter(index) => format!("${}", index + 1),
             Node::Call(call) => self.call(call),
