@@ -96,6 +96,16 @@ pub enum KeptKind {
     Cursor { holds: bool, scrolls: bool },
 }
 
+fn list_for(client: &Client, row: Kept) -> Arc<Kept> {
+    let new = Arc::new(row);
+    let mut all = lock(&client.kept);
+    if all.len() == all.capacity() {
+        all.retain(|kept| kept.strong_count() > 0);
+    }
+    all.push(Arc::downgrade(&new));
+    new
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -121,6 +131,12 @@ impl Activity {
     pub fn kept_by(&self, settings: &Arc<Mutex<Settings>>) -> Vec<Arc<Kept>> {
         let client = lock(&self.clients).values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
         client.map(|client| lock(&client.kept).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
+    }
+
+    /// Lists the cursor of a routine; `None` if the session has no client.
+    pub fn list(&self, pid: i32, row: Kept) -> Option<Arc<Kept>> {
+        let client = lock(&self.clients).get(&pid).cloned()?;
+        Some(list_for(&client, row))
     }
 
     pub fn clients(&self) -> Vec<(i32, Arc<Client>)> {
@@ -196,13 +212,7 @@ impl Present {
     /// Lists a prepared statement or a cursor that the running statement creates.
     pub fn list(&self, name: &str, kind: KeptKind) -> Arc<Kept> {
         let Doing { query, query_us, .. } = self.client.doing();
-        let new = Arc::new(Kept { name: name.to_owned(), query, created_us: query_us, kind });
-        let mut all = lock(&self.client.kept);
-        if all.len() == all.capacity() {
-            all.retain(|kept| kept.strong_count() > 0);
-        }
-        all.push(Arc::downgrade(&new));
-        new
+        list_for(&self.client, Kept { name: name.to_owned(), query, created_us: query_us, kind })
     }
 
     pub fn note_snapshot(&self, id: Option<String>) {

@@ -13,6 +13,7 @@ mod rewrite;
 mod repeatable;
 pub mod side_effects;
 pub mod output;
+pub mod late_values;
 pub mod session_calls;
 pub mod statement;
 pub mod table_columns;

@@ -64,7 +64,7 @@ pub(crate) fn rewrite_query(query: &mut Query, depth: usize, each: Rewriter<'_>)
     }
 }
 
-fn operands(node: &mut Node) -> Vec<&mut Expr> {
+pub(crate) fn operands(node: &mut Node) -> Vec<&mut Expr> {
     match node {
         Node::Call(call) | Node::Quantified { call, .. } => call.arguments.iter_mut().collect(),
         Node::Cast(value, _) | Node::TryCast(value) | Node::Not(value) | Node::Test(value, _) => vec![value],

@@ -64,7 +64,7 @@ pub struct TableUse<'a> {
 }
 
 /// The CHECK OPTION of one view.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ViewCheck {
     pub view: String,
     /// A query over the written rows for those that the view would not show.
@@ -123,7 +123,7 @@ pub struct ConflictUpdate {
 }
 
 /// An UPDATE or a DELETE.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BoundChange {
     pub table: Arc<Table>,
     pub access: TableAccess,
@@ -137,10 +137,12 @@ pub struct BoundChange {
     /// Number of columns that RETURNING needs from other tables.
     pub carried_count: usize,
     pub is_joined: bool,
+    /// The cursor of WHERE CURRENT OF. The session must put its row in the place of the target's scan.
+    pub cursor: Option<String>,
     pub returning: Option<BoundReturning>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BoundReturning {
     /// A query over the written rows, each followed by its carried columns.
     pub rows: OutputQuery,
@@ -206,7 +208,11 @@ impl BoundStatement {
         }
         match self.operations().next()? {
             BoundOperation::Insert(insert) => insert.source.query(),
-            BoundOperation::Change(change) if !change.is_joined && change.rows.is_scalar() => Some(&change.rows),
+            BoundOperation::Change(change)
+                if !change.is_joined && change.cursor.is_none() && change.rows.is_scalar() =>
+            {
+                Some(&change.rows)
+            }
             _ => None,
         }
     }

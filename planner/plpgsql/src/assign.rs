@@ -39,20 +39,23 @@ impl RoutineInterpreter<'_> {
         Ok(declared)
     }
 
+    /// `element` is the subscript, and the expression for the target's whole new value.
     pub(crate) async fn run_assignment(
         &mut self,
         frame: &mut CallFrame,
         target: &Target,
-        index: Option<&Sql>,
+        element: Option<(&Sql, &Sql)>,
         value: &Sql,
     ) -> Result<(), SqlError> {
+        let (index, value) = match element {
+            Some((_, whole)) if frame.value(&frame.target(target)?)?.into_datum()?.of.sql == SqlType::Jsonb => {
+                (None, whole)
+            }
+            _ => (element.map(|(index, _)| index), value),
+        };
         let mut value = self.evaluate(frame, value).await?;
         if let Some(index) = index {
             let array = frame.value(&frame.target(target)?)?.into_datum()?;
-            if array.of.sql == SqlType::Jsonb {
-                return Err(SqlError::unsupported("assignments to subscripts of jsonb are not supported")
-                    .with_hint("Use jsonb_set."));
-            }
             let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
             let element = self.convert(value.into_datum()?, &elements_of(&array)?.of)?;
             value = VariableValue::Scalar(with_element(array, index, &element)?);

@@ -101,7 +101,7 @@ impl RoutineInterpreter<'_> {
         self.cursor_name(frame, variable)?.ok_or_else(null)
     }
 
-    fn cursor_name(&self, frame: &CallFrame, variable: &Target) -> Result<Option<String>, SqlError> {
+    pub(crate) fn cursor_name(&self, frame: &CallFrame, variable: &Target) -> Result<Option<String>, SqlError> {
         match frame.value(&frame.target(variable)?)? {
             VariableValue::Scalar(name) if name.of.name.as_deref() == Some(CatalogType::Refcursor.name()) => {
                 Ok(name.shown(&self.executor.format()))

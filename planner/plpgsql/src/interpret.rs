@@ -36,7 +36,7 @@ enum Turns<'a> {
     While(Option<&'a Sql>),
     Range { from: i64, step: i64, count: usize },
     Rows(&'a [Target], ResultRows),
-    Elements(&'a Target, Datum),
+    Elements(&'a [Target], Datum),
     Cursor(String),
 }
 
@@ -169,7 +169,9 @@ impl RoutineInterpreter<'_> {
                 note_count(frame, &rows, true);
                 self.return_rows(frame, rows.columns)?;
             }
-            Step::Assign { target, index, value } => self.run_assignment(frame, target, index.as_ref(), value).await?,
+            Step::Assign { target, index, whole, value } => {
+                self.run_assignment(frame, target, index.as_ref().zip(whole.as_ref()), value).await?
+            }
             Step::Raise(raise) => self.raise(frame, raise).await?,
             Step::RaiseAgain => {
                 let (error, at) = caught(frame, "RAISE without parameters")?;
@@ -235,10 +237,20 @@ impl RoutineInterpreter<'_> {
         over: &Iteration,
         body: &[Line],
     ) -> Result<StepFlow, SqlError> {
+        // A cursor variable that was NULL has its generated name only within the loop.
+        let unnamed = match over {
+            Iteration::Cursor { open, .. } if self.cursor_name(frame, &open.variable)?.is_none() => {
+                Some(&open.variable)
+            }
+            _ => None,
+        };
         let turns = self.turns(frame, over, label).await?;
         let flow = self.run_turns(frame, label, &turns, body).await;
         let Turns::Cursor(name) = turns else { return flow };
         let closed = self.close(name).await;
+        if let Some(variable) = unnamed {
+            self.assign(frame, variable, VariableValue::Scalar(Datum::text(None)))?;
+        }
         flow.and_then(|flow| closed.map(|()| flow))
     }
 
@@ -284,12 +296,12 @@ impl RoutineInterpreter<'_> {
                 });
                 Turns::Cursor(name)
             }
-            Iteration::Elements { target, array } => {
+            Iteration::Elements { targets, array } => {
                 let array = self.evaluate_scalar(frame, array).await?;
                 if array.is_null() {
                     return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
-                Turns::Elements(target, elements_of(&array)?)
+                Turns::Elements(targets, elements_of(&array)?)
             }
             Iteration::Range { name, is_reverse, from, to, by } => {
                 let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
@@ -327,8 +339,17 @@ impl RoutineInterpreter<'_> {
             Turns::Rows(targets, rows) if turn == 0 => {
                 return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
             }
-            Turns::Elements(target, all) if turn < all.values.len() => {
+            Turns::Elements([target], all) if turn < all.values.len() => {
                 self.assign(frame, target, VariableValue::Scalar(all.row(turn)))?
+            }
+            Turns::Elements(targets, all) if turn < all.values.len() => {
+                let VariableValue::Record(row) = VariableValue::of(all.row(turn)) else {
+                    return Err(SqlError::new(
+                        DATATYPE_MISMATCH,
+                        "cannot assign non-composite value to a row variable",
+                    ));
+                };
+                self.assign_row(frame, targets, row)?;
             }
             Turns::Cursor(name) => {
                 let rows = self.fetch(name.clone(), Direction::Forward(1), false).await?;

@@ -76,6 +76,7 @@ impl Session {
 fn changes_rows(statement: &Statement) -> bool {
     use Statement::{Change, CopyFrom, Insert, Merge, Steps, Truncate};
     matches!(statement, Insert(_) | Change(_) | Merge(_) | Steps(_) | Truncate { .. } | CopyFrom(_))
+        || matches!(statement, Statement::CopyTo(copy) if copy.writes())
 }
 
 fn changes_definitions(statement: &Statement) -> bool {

@@ -10,6 +10,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::writes::{WriteStatement, has_write};
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
@@ -194,6 +195,10 @@ impl Session {
             Statement::Query(query) => {
                 let (parameters, columns) = self.describe_prepared(query, known).await?;
                 (parameters, Some(columns))
+            }
+            Statement::CreateTableAs(create) if has_write(&create.query) => {
+                let write = Statement::Steps(WriteStatement::of_query(&create.query).into());
+                (Box::pin(self.describe(&write, known)).await?.0, None)
             }
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
             Statement::Call(query) => {

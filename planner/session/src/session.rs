@@ -40,7 +40,7 @@ pub use crate::dml::copy_points::{Rejected, is_about_row};
 pub use crate::dml::executor::WriteExecutor;
 pub use crate::dml::insert::batch::BatchValues;
 pub use crate::dml::insert::bound_rows::Bound;
-use crate::query::cursors::Cursors;
+use crate::query::cursors::{CursorLocks, Cursors};
 use crate::query::explain::Watched;
 use crate::routines::Code;
 pub use crate::statement_snapshot::meta_deadline;
@@ -89,6 +89,7 @@ pub struct Session {
     /// Whether a workspace of the session was taken, after which it runs no statement.
     pub(crate) is_abandoned: bool,
     pub(crate) cursors: Cursors,
+    pub(crate) cursor_locks: CursorLocks,
     pub(crate) watched: Watched,
     /// Number of relations so far that the session could read only with the privileges of a view's owner.
     pub(crate) privileged_reads: Arc<AtomicU64>,
@@ -148,6 +149,7 @@ impl Session {
             is_abandoned: false,
 
             cursors,
+            cursor_locks: CursorLocks::default(),
             watched: Watched::default(),
             privileged_reads: Arc::default(),
             ticket: 0,

@@ -59,6 +59,7 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
             [PRECEDING | FOLLOWING | ROW, Keyword::EXCLUDE, _] => exclusion_to_key(&mut tokens, at + 1),
             [BETWEEN | AND | Keyword::RANGE | Keyword::ROWS | Keyword::GROUPS, ..] => wrap_offset(&mut tokens, at + 1),
             [Keyword::TABLESAMPLE, ..] if is(&tokens, at + 2, &Token::LParen) => end_sample(&mut tokens, at + 2),
+            [Keyword::FETCH, Keyword::FIRST | Keyword::NEXT, _] => named_count_to_limit(&mut tokens, at),
             [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
             [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
@@ -77,6 +78,16 @@ fn end_sample(tokens: &mut Vec<TokenWithSpan>, open: usize) {
         && words(tokens, close + 1)[0] == Keyword::OFFSET
     {
         replace(tokens, close + 1..close + 1, ["WHERE", "TRUE"].map(Token::make_keyword));
+    }
+}
+
+/// Turns `FETCH FIRST n ROWS ONLY` into `LIMIT n`. sqlparser takes no name of a variable there.
+fn named_count_to_limit(tokens: &mut Vec<TokenWithSpan>, at: usize) {
+    if let [Keyword::ROW | Keyword::ROWS, Keyword::ONLY, _] = words(tokens, at + 3)
+        && matches!(tokens[at + 2].token, Token::Word(_))
+    {
+        tokens.drain(at + 3..at + 5);
+        replace(tokens, at..at + 2, [Token::make_keyword("LIMIT")]);
     }
 }
 

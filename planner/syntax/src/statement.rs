@@ -255,8 +255,21 @@ pub struct CopyFrom {
 
 #[derive(Clone, Debug)]
 pub struct CopyTo {
-    pub query: Arc<ast::Query>,
+    pub source: CopySource,
     pub options: CopyOptions,
+}
+
+#[derive(Clone, Debug)]
+pub enum CopySource {
+    Query(Arc<ast::Query>),
+    /// A statement that writes, and returns rows.
+    Write(Box<Statement>),
+}
+
+impl CopyTo {
+    pub fn writes(&self) -> bool {
+        matches!(self.source, CopySource::Write(_))
+    }
 }
 
 /// CREATE TABLE AS and SELECT INTO.

@@ -88,7 +88,7 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         (_, [Keyword::AS | Keyword::FROM, ..]) if is_in_call_as_table(&tokens[..at]) => {
             "a call with keywords among its arguments in FROM"
         }
-        (Token::Mul, _) if before(2) == Keyword::FROM => "a star after the name of a table",
+        (Token::Mul, _) if matches!(before(2), Keyword::FROM | Keyword::UPDATE) => "a star after the name of a table",
         _ => return None,
     };
     Some(form.to_owned())

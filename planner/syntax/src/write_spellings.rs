@@ -1,4 +1,4 @@
-//! Clauses of INSERT and MERGE that sqlparser lacks. Their tokens are brought into forms that it reads.
+//! Clauses of writes that sqlparser lacks. Their tokens are brought into forms that it reads.
 
 use std::ops::Range;
 
@@ -14,12 +14,22 @@ pub(crate) const OVERRIDING_USER: &str = "meridian.overriding_user";
 /// The only name of a list that was added, since sqlparser would take a query in parentheses for the list.
 pub(crate) const NO_COLUMNS: &str = "meridian.no_columns";
 
+/// The left side of a comparison that stands for CURRENT OF. The right side is the cursor.
+pub(crate) const CURRENT_OF: &str = "meridian.current_of";
+
 pub(crate) fn respelled_writes(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     // From the end, so that a change moves no token that is still to come.
     for at in (0..tokens.len()).rev() {
         match keyword_at(&tokens, at) {
             Keyword::INSERT if keyword_at(&tokens, at + 1) == Keyword::INTO => respell_source(&mut tokens, at + 2),
             Keyword::SYSTEM | Keyword::USER if at > 1 => overriding_into_list(&mut tokens, at - 1),
+            Keyword::WHERE if is_current_of(&tokens, at + 1) => {
+                tokens[at + 1].token = Token::make_word(CURRENT_OF, Some('"'));
+                tokens[at + 2].token = Token::Eq;
+                if let Token::Word(name) = &mut tokens[at + 3].token {
+                    name.keyword = Keyword::NoKeyword;
+                }
+            }
             _ => {}
         }
     }
@@ -31,6 +41,15 @@ pub(crate) fn respelled_writes(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithS
         tokens.insert(join.start, TokenWithSpan::new(Token::LParen, tokens[join.start].span));
     }
     tokens
+}
+
+/// Whether `CURRENT OF name` begins at `at`, and is the whole condition of an UPDATE or a DELETE.
+fn is_current_of(tokens: &[TokenWithSpan], at: usize) -> bool {
+    keyword_at(tokens, at) == Keyword::CURRENT
+        && keyword_at(tokens, at + 1) == Keyword::OF
+        && tokens.get(at + 2).is_some_and(|name| matches!(name.token, Token::Word(_)))
+        && tokens.get(at + 3).is_none_or(|next| next.token == Token::RParen || keyword(next) == Keyword::RETURNING)
+        && tokens[..at].iter().any(|token| matches!(keyword(token), Keyword::UPDATE | Keyword::DELETE))
 }
 
 /// Handles `TABLE t` and a query in parentheses after the target, whose name begins at `name`.

@@ -2,6 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::routines::program::ASSIGNED;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNDEFINED_COLUMN};
 use sqlparser::ast::{self, AccessExpr, Subscript};
 
@@ -45,6 +46,21 @@ impl Binder<'_> {
                 Err(SqlError::unsupported("an assignment to a field of a slice is not supported"))
             }
             [other, ..] => Err(foreign_syntax(other)),
+        }
+    }
+
+    /// The new value of a routine's variable, if `chain` stands for an assignment to a part of it.
+    pub(super) fn assigned_variable(&mut self, whole: &Expr, chain: &[AccessExpr]) -> Result<Option<Expr>> {
+        match chain {
+            [
+                AccessExpr::Dot(ast::Expr::Identifier(marker)),
+                AccessExpr::Subscript(Subscript::Index { index }),
+                path @ ..,
+            ] if marker.value == ASSIGNED => {
+                let value = self.expr(index)?;
+                self.assign(whole.clone(), "variable", path, value).map(Some)
+            }
+            _ => Ok(None),
         }
     }
 

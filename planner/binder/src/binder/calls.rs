@@ -288,7 +288,7 @@ impl Binder<'_> {
             return Err(is_a_procedure(&function.name, arguments));
         }
         if !function.returns_set {
-            return Ok(call);
+            return self.bound_from_zero(call);
         }
         self.check_conditions(function)?;
         let level = self.level();

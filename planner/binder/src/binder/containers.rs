@@ -131,6 +131,9 @@ impl Binder<'_> {
             }
             other => self.expr(other)?,
         };
+        if let Some(assigned) = self.assigned_variable(&value, chain)? {
+            return Ok(assigned);
+        }
         for access in chain {
             let place = value.place;
             let is_zero_based = self.parameter_of(&value).is_some_and(|parameter| parameter.is_zero_based);

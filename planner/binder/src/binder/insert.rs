@@ -114,6 +114,9 @@ impl Binder<'_> {
         let mut values = Vec::with_capacity(cells.len());
         for (index, (position, cell)) in positions.into_iter().zip(cells).enumerate() {
             match columns.listed.get(index).filter(|column| !column.path.is_empty()) {
+                None if columns.discards && table.generated(table.schema.columns[position].id).is_some() => {
+                    values.push(NewValue::whole(position, None));
+                }
                 None => values.push(NewValue::whole(position, cell)),
                 Some(column) => {
                     let field = self.state().targets.column(&table.schema.columns[position]);
@@ -203,7 +206,9 @@ impl Binder<'_> {
         }
         for (index, position) in positions.iter().enumerate() {
             let column = &table.schema.columns[*position];
-            if let Some(detail) = why_generated(table, column, columns.overrides).filter(|_| !is_default(index)) {
+            if let Some(detail) =
+                why_generated(table, column, columns.overrides || columns.discards).filter(|_| !is_default(index))
+            {
                 let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
                 return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
             }

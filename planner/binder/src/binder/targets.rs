@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statements::assignments::{
     AssignedColumn, SetItem, is_default, set_items, wrong_value_count,
@@ -28,6 +28,9 @@ use crate::statement::{BoundReturning, TableAccess, ViewCheck};
 use crate::table_columns::{position_of, visible_count, why_generated};
 use crate::tree::{self, ColumnRef, Expr, Node, Query, Source, Sublink};
 use crate::types::{Field, Type};
+
+/// The place of a column's old value in an assignment to a part of it. No text has it, and it needs no privilege.
+const UNWRITTEN: Option<Place> = Some(Place { line: 0, column: 0, is_before: false });
 
 /// The new value of a column.
 #[derive(Clone)]
@@ -98,9 +101,10 @@ impl Binder<'_> {
     /// Completes a query with the statement's own expressions, so that it reads only stored columns of the target.
     pub(super) fn expand_target(&mut self, query: &mut Query) {
         let state = self.state();
-        state.reads_target |= query.any(
-            &mut |part, depth| matches!(part.node, Node::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth),
-        );
+        state.reads_target |= query.any(&mut |part, depth| {
+            part.place != UNWRITTEN
+                && matches!(part.node, Node::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth)
+        });
         state.written_view.iter().for_each(|view| view.expand(query, TARGET));
     }
 
@@ -152,7 +156,9 @@ impl Binder<'_> {
                     return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
                 }
                 let old = Expr::column(TARGET, position, &self.level().query.relations[TARGET].columns[position]);
-                self.add_value(&mut all, position, &column, old, value)?;
+                self.add_value(&mut all, position, &column, Expr { place: UNWRITTEN, ..old }, value).map_err(
+                    |error| if error.place.as_deref() == UNWRITTEN.as_ref() { error.without_place() } else { error },
+                )?;
             }
         }
         self.order_calls(table, &mut all, false)?;

@@ -23,7 +23,9 @@ impl Binder<'_> {
         let width = table.schema.columns.len();
         self.level().query.from = Some(From::Relation(TARGET));
         self.from(clauses.from)?;
-        let condition = clauses.condition.map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let cursor = clauses.cursor().map(|name| self.cursor_name(name)).transpose()?;
+        let condition = clauses.condition.filter(|_| cursor.is_none());
+        let condition = condition.map(|written| self.condition(written, Clause::Where)).transpose()?;
         let returning = clauses.returning.map(|items| self.returning(&table, items, usage)).transpose()?;
         // ALTER COLUMN computes a new column from the dropped one.
         if visible_count(&table) < width && self.state().written_view.is_none() {
@@ -41,7 +43,7 @@ impl Binder<'_> {
         let query = Arc::make_mut(&mut change.rows.query);
         query.relations = scope.relations;
         query.from = scope.from;
-        Ok(BoundChange { returning, access: self.target_access(), ..change })
+        Ok(BoundChange { returning, cursor, access: self.target_access(), ..change })
     }
 
     /// The change of the rows that satisfy a condition. Its query has no FROM yet.
@@ -66,6 +68,7 @@ impl Binder<'_> {
             computed,
             carried_count: 0,
             is_joined,
+            cursor: None,
             returning: None,
         })
     }

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use meridian_hyperfunctions::numerics::narrowed;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::routines::names::{WrittenName, lone_expression, written_name};
 use meridian_planner_syntax::routines::program::OnConflict;
-use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_PARAMETER};
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_OBJECT, UNDEFINED_PARAMETER};
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
@@ -86,6 +87,23 @@ impl Binder<'_> {
             _ if is_column => Ok(None),
             Ok(variable) => self.read_variable(variable, place).map(Some),
             Err(error) => Err(error.clone()),
+        }
+    }
+
+    /// The cursor that WHERE CURRENT OF means: the value of a cursor variable, or else the name itself.
+    pub(super) fn cursor_name(&self, name: String) -> Result<String> {
+        let scope = self.variable_scope();
+        let value = match scope.as_ref().and_then(|scope| scope.find(std::slice::from_ref(&name))) {
+            Some(Ok(ScopedVariable::Value(variable)))
+                if variable.declared.of == Type::Catalog(CatalogType::Refcursor) =>
+            {
+                self.parameters.all.get(variable.index)
+            }
+            _ => return Ok(name),
+        };
+        match value {
+            Some(Parameter::Value(value)) if !value.is_null() => Ok(value.to_string()),
+            _ => Err(SqlError::new(UNDEFINED_OBJECT, format!("cursor variable \"{name}\" is null"))),
         }
     }
 
@@ -178,6 +196,16 @@ impl Binder<'_> {
             *subscript = self.built_in("+", vec![subscript.clone(), integer(1)])?;
         }
         Ok(access)
+    }
+
+    /// Subtracts 1 from a call that returns a bound of an array which counts from 0.
+    pub(super) fn bound_from_zero(&mut self, value: Expr) -> Result<Expr> {
+        let Node::Call(call) = &value.node else { return Ok(value) };
+        let array = call.arguments.first().and_then(|array| self.parameter_of(array));
+        let is_shifted = array.is_some_and(|array| array.is_zero_based)
+            && call.function.schema.is_none()
+            && matches!(call.function.name.as_str(), "array_lower" | "array_upper");
+        if is_shifted { self.built_in("-", vec![value, integer(1)]) } else { Ok(value) }
     }
 
     /// Released versions pass the records of a routine to functions of strings, as in `md5(NEW)`. `None` if there is

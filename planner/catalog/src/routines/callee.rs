@@ -132,7 +132,7 @@ fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<
             Some(inner) => {
                 Err(SqlError::new(UNDEFINED_OBJECT, format!("could not find array type for data type {inner}")))
             }
-            None => Ok(Type::of_bound(&actual, None)),
+            None => Ok(Type::of_argument(&actual)),
         }
     };
     let result = match &callee.result {

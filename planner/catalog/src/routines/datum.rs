@@ -58,6 +58,23 @@ impl Type {
         }
     }
 
+    /// Like [`Self::of_bound`]. The row of a relation keeps its name, from which polymorphic routines build statements.
+    pub(crate) fn of_argument(bound: &types::Type) -> Self {
+        let mut held = Self::of_bound(bound, None);
+        if held.is_anonymous()
+            && let (types::Type::Record(row), SqlType::Record(record)) = (bound, &mut held.sql)
+            && let Some(name) = &row.name
+            && let Some(namespace) = &name.schema
+        {
+            let record = Arc::make_mut(record);
+            record.namespace.clone_from(namespace);
+            record.name.clone_from(&name.name);
+            record.shown = qualified(namespace, &name.name);
+            return held.sql.into();
+        }
+        held
+    }
+
     /// The type of records that belong to no composite type.
     pub fn of_record(fields: &Fields) -> Self {
         let field =

@@ -24,7 +24,7 @@ use super::privileges::PRIVILEGES;
 use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
-use super::views::view_query;
+use super::views::{updatable_columns, view_query};
 use super::{code, comments, constraints, enums, roles, sequences, signals, statements};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
@@ -46,6 +46,12 @@ const fn absent(name: &'static str, parameters: &'static [Parameter]) -> Functio
 
 const fn visible(name: &'static str, run: Run) -> Function {
     strict(name, &[Number], 1, GivesFlag, run)
+}
+
+/// [`updatable_columns`] of the relation in the first argument.
+fn updatable(context: &Context, arguments: &Arguments) -> Result<Option<Vec<bool>>, SqlError> {
+    let relation = object(context, arguments, 0, CatalogType::Regclass)?.and_then(|oid| context.objects.relation(oid));
+    Ok(relation.and_then(|relation| updatable_columns(&context.objects.catalog, relation)))
 }
 
 static FUNCTIONS: &[Function] = &[
@@ -169,6 +175,18 @@ static FUNCTIONS: &[Function] = &[
     visible("pg_ts_dict_is_visible", |_, _| Ok(true.into())),
     visible("pg_ts_parser_is_visible", |_, _| Ok(true.into())),
     visible("pg_ts_template_is_visible", |_, _| Ok(true.into())),
+    strict("pg_relation_is_updatable", &[Object, Flag], 2, Integer, |context, arguments| {
+        // The bits are 4 for UPDATE, 8 for INSERT and 16 for DELETE.
+        let commands: i32 = updatable(context, arguments)?.map_or(0, |all| if all.contains(&true) { 28 } else { 16 });
+        Ok(commands.into())
+    }),
+    strict("pg_column_is_updatable", &[Object, Number, Flag], 3, GivesFlag, |context, arguments| {
+        let relation = object(context, arguments, 0, CatalogType::Regclass)?;
+        let is_table = relation.and_then(|oid| context.objects.relation(oid)).is_some_and(|found| found.is_table());
+        let columns = updatable(context, arguments)?.unwrap_or_default();
+        let position = arguments.number(1).and_then(|number| usize::try_from(number - 1).ok());
+        Ok(position.is_some_and(|position| is_table || columns.get(position) == Some(&true)).into())
+    }),
     strict("pg_relation_is_publishable", &[Object], 1, GivesFlag, |context, arguments| {
         let oid = object(context, arguments, 0, CatalogType::Regclass)?;
         Ok(oid.and_then(|oid| context.objects.relation(oid)).map(|relation| relation.is_table()).into())

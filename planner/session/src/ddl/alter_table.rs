@@ -81,6 +81,9 @@ impl DdlExecutor<'_> {
             [TableAction::RenameTable { to, .. }] => ObjectChange::Rename(to.clone()),
             [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
+            [TableAction::SetDefault { .. }, ..] if object.view_options().is_some() => {
+                return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
+            }
             _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),
         };
         self.change_object(&object, &change, catalog).await

@@ -15,6 +15,7 @@ use meridian_planner_syntax::own_columns::unqualify_columns;
 use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit, Query};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
+use meridian_planner_syntax::statements::writes::has_write;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
 use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
@@ -55,10 +56,8 @@ impl DdlExecutor<'_> {
     ) -> Result<Outcome, SqlError> {
         // The query keeps this catalog, in which the new table shadows no name.
         let catalog = self.session.catalog_now(cancel).await?;
-        let columns = columns_for(
-            self.session.planning(&catalog).with_parameters(parameters).query(&create.query)?.columns,
-            &create.columns,
-        )?;
+        let query = Query::of_tree(create.query.clone());
+        let columns = columns_for(self.session.dml().columns_to_fill(&query, parameters, &catalog)?, &create.columns)?;
         let table = CreateTable {
             table: create.table.clone(),
             columns,
@@ -71,9 +70,13 @@ impl DdlExecutor<'_> {
         };
         self.session.check_may_write("INSERT")?;
         let (snapshot, with_table) = self.session.snapshot_to_write(&table, cancel).await?;
+        if has_write(&create.query) {
+            let table = with_table.target_of_rows(&table)?;
+            return Box::pin(self.session.dml().fill_table_with_writes(&table, &query, parameters, cancel)).await;
+        }
         let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
         self.session.check_unclaimed(&writer.snapshot.view)?;
-        self.session.dml().fill_table(&mut writer, &Query::of_tree(create.query.clone()), parameters).await?;
+        self.session.dml().fill_table(&mut writer, &query, parameters).await?;
         Ok(Outcome::Done { tag: format!("SELECT {}", self.session.dml().finish(writer).await?) })
     }
 

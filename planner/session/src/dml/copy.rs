@@ -11,7 +11,7 @@ use meridian_planner_base::outcome::{CopyIn, Outcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_syntax::statement::Query;
-use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
+use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
@@ -126,16 +126,19 @@ impl WriteExecutor<'_> {
     pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
-        let PlannedQuery { columns, plan, locks_rows, .. } = self.session.plan_query(&copy.query, none, cancel).await?;
-        if locks_rows {
-            return Ok(
-                match Box::pin(self.run_query(&Query::of_tree(Arc::clone(&copy.query)), none, cancel)).await? {
-                    Outcome::Rows { columns, rows, .. } => Outcome::CopyOut { options, columns, rows },
-                    other => other,
-                },
-            );
-        }
-        let rows = self.session.run_plan(plan, None, cancel).await?;
+        let outcome = match &copy.source {
+            CopySource::Write(write) => Box::pin(self.session.run_statement(write, none, cancel)).await?,
+            CopySource::Query(query) => {
+                let PlannedQuery { columns, plan, locks_rows, .. } =
+                    self.session.plan_query(query, none, cancel).await?;
+                if !locks_rows {
+                    let rows = self.session.run_plan(plan, None, cancel).await?;
+                    return Ok(Outcome::CopyOut { options, columns, rows });
+                }
+                Box::pin(self.run_query(&Query::of_tree(Arc::clone(query)), none, cancel)).await?
+            }
+        };
+        let Outcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
         Ok(Outcome::CopyOut { options, columns, rows })
     }
 }

@@ -1,6 +1,7 @@
 //! INSERT: writes rows of VALUES or of a query, within the open transaction or one of the statement's own.
 
 mod values;
+mod single_rows;
 pub(crate) mod bound_rows;
 pub(crate) mod run;
 pub(crate) mod batch;
@@ -49,16 +50,11 @@ impl WriteExecutor<'_> {
             BoundSource::Query(_) => Box::pin(self.insert_query(&mut writer, insert, context)).await?,
             BoundSource::Values(values, groups) => {
                 let maker = self.maker_for(&writer, &insert.given, context)?;
-                let loan = if groups.iter().any(|group| group.row.calls_routine()) {
-                    self.session.lend_transaction()
-                } else {
-                    None
-                };
-                let computed = self.compute_cells(groups, context).await;
-                if let Some(loan) = loan {
-                    self.session.reclaim_transaction(loan).await;
+                if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context) {
+                    Box::pin(self.insert_values_singly(&mut writer, maker, values, groups, context)).await?;
+                    return self.finish_insert(writer, insert, context).await;
                 }
-                let computed = computed?;
+                let computed = self.compute_cells_with_writes(groups, context).await?;
                 if let Some(statement) = statement
                     && !self.is_firing()
                     && self.may_begin_run(statement, context.parameters)
@@ -75,6 +71,15 @@ impl WriteExecutor<'_> {
                 }
             }
         }
+        self.finish_insert(writer, insert, context).await
+    }
+
+    async fn finish_insert(
+        &mut self,
+        mut writer: TableWriter,
+        insert: &BoundInsert,
+        context: &WriteContext<'_>,
+    ) -> Result<Outcome, SqlError> {
         let outcome = self.inserted(&mut writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
@@ -143,8 +148,11 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         let Some(rows) = insert.source.query() else { return Ok(()) };
-        let plan = self.plan_source(rows, context).await?;
         let maker = self.maker_for(writer, &insert.given, context)?;
+        if self.reads_earlier_rows(insert, &maker, context) {
+            return Box::pin(self.insert_query_singly(writer, maker, rows, context)).await;
+        }
+        let plan = self.plan_source(rows, context).await?;
         let plan = self.session.watched.note(plan)?;
         let mut rows = self.session.run_plan(plan, None, context.cancel).await?;
         while let Some(batch) = rows.try_next().await? {

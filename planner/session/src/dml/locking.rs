@@ -23,6 +23,7 @@ use super::table_writer::commit_own;
 use super::update_delete::whole_rows;
 use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
+use crate::query::cursors::LockedRows;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{collect, ready_within, start};
 
@@ -61,7 +62,14 @@ impl WriteExecutor<'_> {
             RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
         };
         commit_own(self.give_back(checker)).await?;
-        let rows = kept?.project(&(0..width).collect::<Vec<_>>())?;
+        let kept = kept?;
+        if self.session.cursor_locks.are_wanted {
+            let held = memory.new_empty();
+            held.try_grow(memory.size())?;
+            let tables = candidates.stored_rows(&kept)?.into_iter().map(|(table, rows)| (Arc::clone(table), rows));
+            self.session.cursor_locks.rows = Some(Arc::new(LockedRows { tables: tables.collect(), _memory: held }));
+        }
+        let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
     }
@@ -120,6 +128,17 @@ impl Candidates {
 
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
     async fn lock(&self, checker: &mut ConstraintChecker, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
+        for (table, stored) in self.stored_rows(rows)? {
+            if !checker.lock_rows(table, &stored, &self.snapshot).await? {
+                return Ok(Some(table));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The rows of each table behind some rows of the query.
+    fn stored_rows(&self, rows: &RecordBatch) -> Result<Vec<(&Arc<Table>, RecordBatch)>, SqlError> {
+        let mut stored = Vec::with_capacity(self.tables.len());
         let mut rest = &rows.columns()[self.width..];
         for table in &self.tables {
             let (own, behind) = rest.split_at(table.schema.columns.len());
@@ -130,10 +149,8 @@ impl Candidates {
                     "FOR UPDATE cannot be applied to the nullable side of an outer join",
                 ));
             }
-            if !checker.lock_rows(table, &whole_rows(table, own.to_vec(), rows.num_rows())?, &self.snapshot).await? {
-                return Ok(Some(table));
-            }
+            stored.push((table, whole_rows(table, own.to_vec(), rows.num_rows())?));
         }
-        Ok(None)
+        Ok(stored)
     }
 }

@@ -17,6 +17,7 @@ use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::constraint_checker::may_have_twins;
 use super::executor::WriteExecutor;
+use super::pending_rows::PendingSet;
 use super::routine_host::RoutineHost;
 use super::update_delete::hashes_of_rows;
 use super::write_context::WriteContext;
@@ -57,12 +58,6 @@ impl WriteExecutor<'_> {
         cancellable(context.cancel, SpooledRows::store(rows.boxed(), &schema, tasks)).await
     }
 
-    fn note_merged_rows(&mut self, hashes: Option<Arc<HashSet<u128>>>) {
-        if let Some(triggers) = &mut self.session.write_state_mut().triggers {
-            triggers.merged_rows = hashes;
-        }
-    }
-
     async fn merge_matched(
         &mut self,
         merge: &BoundMerge,
@@ -72,7 +67,7 @@ impl WriteExecutor<'_> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &merge.table;
         let mut found = Vec::new();
-        let mut affected = HashSet::new();
+        let mut affected = Vec::new();
         let mut seen = Some(HashSet::new());
         for change in &merge.matched {
             let mut search = self.search(change, context).await?;
@@ -88,16 +83,20 @@ impl WriteExecutor<'_> {
         }
         let (mut deleted, mut updated) = (Vec::new(), Vec::new());
         // A trigger that replaced a row of any clause would leave two new rows for one.
-        self.note_merged_rows(Some(Arc::new(affected)));
+        let pending = Arc::new(PendingSet::new(affected));
+        self.note_all_rows(Some(Arc::clone(&pending)));
         for (change, changed) in merge.matched.iter().zip(found) {
             let changed = self.before_change(table, changed, snapshot, context).await?;
             if change.assigned.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
-        self.note_merged_rows(None);
+        self.note_all_rows(None);
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
             let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
             let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            if self.is_firing() {
+                pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
+            }
             count += gone.num_rows() as u64;
             let spares_twins = merge.is_volatile && may_have_twins(table)
                 || parts.iter().any(|part| part.splits_twins)

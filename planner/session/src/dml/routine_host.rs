@@ -1,6 +1,5 @@
 //! All that writes need of triggers and functions.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
@@ -14,6 +13,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 use tokio_util::sync::CancellationToken;
 
+use super::pending_rows::PendingSet;
 use super::write_state::WriteState;
 
 pub(crate) trait RoutineHost {
@@ -55,10 +55,23 @@ pub(crate) trait RoutineHost {
 
     /// Whether a trigger or its condition may read or write a table.
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool;
+
+    /// Whether volatile code names a table, also through other routines, views and triggers, or has dynamic SQL.
+    fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
 }
 
-/// The hashes of rows that a statement has read and is about to replace; `None` for any row of the table.
-pub(crate) type PendingRows = (TableId, Option<Arc<HashSet<u128>>>);
+/// Code that runs for each row of a write.
+#[derive(Clone, Copy)]
+pub(crate) enum RowCode<'a> {
+    Trigger(&'a Trigger),
+    /// The routines of this name.
+    Routine(&'a str),
+    /// A stored default or check.
+    Expression(&'a str),
+}
+
+/// The rows that a statement has read and is about to replace; `None` for any row of the table.
+pub(crate) type PendingRows = (TableId, Option<Arc<PendingSet>>);
 
 /// The code around the running statement, and within it.
 pub(crate) struct CodeContext<'a> {
@@ -83,7 +96,7 @@ pub(crate) struct TriggerCall<'a> {
     pub triggers: &'a [Trigger],
     /// Old and new rows; `None` for statement triggers.
     pub rows: Option<(&'a RecordBatch, &'a RecordBatch)>,
-    /// Rows that the triggers must not change.
+    /// Rows that the statement is about to change.
     pub pending: Option<PendingRows>,
     /// Whether the action of a foreign key fires them. `pg_trigger_depth` counts it as a trigger.
     pub is_within_action: bool,

@@ -57,7 +57,7 @@ pub(crate) struct RowMaker {
     /// Whether a default can observe the side effects of another, so that they are evaluated row by row.
     defaults_interfere: bool,
     /// Whether a default or a check is compiled for one statement only.
-    is_tied_to_statement: bool,
+    pub is_tied_to_statement: bool,
 }
 
 enum Source {

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_foreign_keys};
 use super::constraint_checker::{PassedRows, all_passed, splits_twins};
 use super::executor::WriteExecutor;
+use super::pending_rows::PendingSet;
 use super::routine_host::{PendingRows, RoutineHost, TriggerCall, TriggerRows};
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
@@ -167,7 +168,13 @@ impl WriteExecutor<'_> {
         maker.before_triggers(fires)
     }
 
-    fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
+    pub(super) fn note_all_rows(&mut self, rows: Option<Arc<PendingSet>>) {
+        if let Some(triggers) = &mut self.session.write_state_mut().triggers {
+            triggers.all_rows = rows;
+        }
+    }
+
+    pub(super) fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
         let active = self.session.write_state().triggers.as_ref();
         active.map(|active| active.select(table, event, TriggerTiming::BeforeRow)).unwrap_or_default()
     }
@@ -283,13 +290,15 @@ impl WriteExecutor<'_> {
         if triggers.is_empty() {
             return Ok(all_passed(gone, come));
         }
-        let pending = match self.triggers()?.merged_rows.clone() {
-            Some(merged) => merged,
-            None => Arc::new(hashes_of_rows(table, &gone)?.into_iter().collect()),
+        let pending = match self.triggers()?.all_rows.clone() {
+            Some(all) => all,
+            None => Arc::new(PendingSet::new(hashes_of_rows(table, &gone)?)),
         };
-        let (kept, columns) =
-            self.fire(table, event, &triggers, Some((&gone, &come)), Some((table.id, Some(pending)))).await?;
+        let (kept, columns) = self
+            .fire(table, event, &triggers, Some((&gone, &come)), Some((table.id, Some(Arc::clone(&pending)))))
+            .await?;
         let gone = if event == TriggerEvent::Insert { gone } else { filter_record_batch(&gone, &kept)? };
+        pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
         if event == TriggerEvent::Delete {
             return Ok((kept, gone, come));
         }

@@ -4,6 +4,7 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod pushed;
+mod single_rows;
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -138,7 +139,13 @@ impl WriteExecutor<'_> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
-        let mut search = self.start_search(change, context, found).await?;
+        let (mut search, mut single_rows) =
+            if !found.query.is::<KeyedExec>() && self.sees_earlier_changes(change, context) {
+                let (search, rows) = Box::pin(self.search_singly(change, context, found)).await?;
+                (search, Some(rows))
+            } else {
+                (self.start_search(change, context, found).await?, None)
+            };
         let mut twins = self.twins_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
@@ -149,16 +156,25 @@ impl WriteExecutor<'_> {
             || catalog.has_triggers(table.id)
             || touches_keys && (change.assigned.is_some() || !referring(catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
+        let mut returned = Vec::new();
         while !search.is_done {
-            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            let changed = match &mut single_rows {
+                Some(rows) => Box::pin(self.next_change(&mut search, rows, context)).await?,
+                None => search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?,
+            };
             let Changed { gone, come, written, splits_twins } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &come, context).await?;
-            if let Some(returning) = &change.returning {
+            if let Some(cursor) = change.cursor.as_ref().filter(|_| gone.num_rows() > 0) {
+                self.session.cursors.note_change(cursor, table, come.clone()).await?;
+            }
+            returned.extend(change.returning.is_some().then_some(written));
+            if let Some(returning) = change.returning.as_ref().filter(|_| search.is_done) {
+                let written = concat_batches(&search.plan.written, &returned)?;
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
             count += gone.num_rows() as u64;
-            // Triggers get all rows in one portion.
+            // Unless twins are counted from the start, triggers get all rows in one portion.
             twins = twins.or_else(|| splits_twins.then(Twins::default));
             if let Some(twins) = &mut twins {
                 twins.note_picked(&hashes_of_rows(table, &gone)?);
@@ -182,6 +198,7 @@ impl WriteExecutor<'_> {
             own = self.give_back(checker);
             applied?;
         }
+        self.note_all_rows(None);
         commit_own(own).await?;
         Ok((count, outcome))
     }
@@ -235,7 +252,7 @@ impl WriteExecutor<'_> {
             let numbered = is_numbered.then(|| change.numbered_rows());
             let plan =
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
-            let spares_twins = may_have_twins(table) && picks_by_chance(&plan)?;
+            let spares_twins = may_have_twins(table) && (change.cursor.is_some() || picks_by_chance(&plan)?);
             let query = self.session.uncut_plan(&plan, context.cancel).await?;
             if let CacheLookup::Failed(fingerprint) = lookup {
                 self.session.gateway.plans.note_failure(fingerprint);
@@ -295,8 +312,12 @@ impl WriteExecutor<'_> {
     ) -> Result<Search, SqlError> {
         let query = self.session.watched.note(Arc::clone(&found.query))?;
         let rows = self.session.run_plan(query, Some(change.table.id), context.cancel).await?;
+        Ok(self.search_of(change, found, rows))
+    }
+
+    fn search_of(&self, change: &BoundChange, found: SearchPlan, rows: RowStream) -> Search {
         let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
-        Ok(Search {
+        Search {
             table: Arc::clone(&change.table),
             rows,
             plan: found,
@@ -312,7 +333,7 @@ impl WriteExecutor<'_> {
             has_repeated: false,
             is_done: false,
             memory,
-        })
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state of one writing statement between its operations and batches.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -9,6 +9,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
 use super::after_events::AfterEvent;
+use super::pending_rows::PendingSet;
 use crate::transaction::savepoints::Mark;
 
 #[derive(Default)]
@@ -33,8 +34,8 @@ pub(super) struct ActiveTriggers {
     pub at_end: Vec<AfterEvent>,
     /// The columns that the latest operation or action on each table sets, for UPDATE OF.
     pub set_columns: HashMap<TableId, Vec<usize>>,
-    /// The hashes of the rows of all WHEN clauses, while the BEFORE triggers of a MERGE fire.
-    pub merged_rows: Option<Arc<HashSet<u128>>>,
+    /// All rows of an operation whose BEFORE triggers fire in several portions, as those of a MERGE do.
+    pub all_rows: Option<Arc<PendingSet>>,
     pub is_within_action: bool,
 }
 
@@ -54,7 +55,7 @@ impl ActiveTriggers {
             begun: Vec::new(),
             at_end: Vec::new(),
             set_columns: HashMap::new(),
-            merged_rows: None,
+            all_rows: None,
             is_within_action: false,
         }
     }

@@ -4,13 +4,17 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
+use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::statements::insert::Insert;
-use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
+use meridian_planner_syntax::statements::update_delete::foreign_form;
+use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax, has_write};
+use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, WITH_CHECK_OPTION_VIOLATION};
 use meridian_proto::table_lock::LockMode;
@@ -21,6 +25,10 @@ use super::routine_host::RoutineHost;
 use super::write_context::{LockedWrite, WriteContext};
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
+
+/// Binds a statement against a catalog. The statement's plans get the same environment.
+type Binding<'a> =
+    &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<BoundStatement, SqlError>, Arc<Environment>) + Sync);
 
 impl WriteExecutor<'_> {
     pub(crate) async fn write(
@@ -66,6 +74,52 @@ impl WriteExecutor<'_> {
         self.end_writes(outcome, &catalog, cancel).await.map_err(|error| without_hidden_values(error, &bound, &catalog))
     }
 
+    /// The columns of the query of a CREATE TABLE AS.
+    pub(crate) fn columns_to_fill(
+        &self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        catalog: &StatementCatalog,
+    ) -> Result<Vec<OutputColumn>, SqlError> {
+        let planning = self.session.planning(catalog).with_parameters(parameters);
+        let query = query.tree()?;
+        if !has_write(&query) {
+            return Ok(planning.query(&query)?.columns);
+        }
+        let bound = planning.bind_write(WriteSyntax::Other(&WriteStatement::of_query(&query)))?;
+        let (rows, width) = bound.main.result().filter(|_| !bound.main.writes()).ok_or_else(foreign_form)?;
+        let mut columns = planning.output(rows, &StoredRows { is_explained: true, ..StoredRows::default() })?.columns;
+        columns.truncate(width);
+        Ok(columns)
+    }
+
+    /// Like [`Self::fill_table`], for a query that has writes in WITH.
+    pub(crate) async fn fill_table_with_writes(
+        &mut self,
+        table: &Arc<Table>,
+        query: &Query,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let query = query.tree()?;
+        let bind = |session: &Session, catalog: &StatementCatalog| {
+            // The new table shadows no name.
+            let mut catalog = catalog.clone();
+            Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
+            let planning = session.planning(&catalog).with_parameters(parameters);
+            (planning.bind_table_rows(table, &query), Arc::clone(planning.environment()))
+        };
+        let LockedWrite { bound, snapshot, mut catalog, environment } = self.lock_bound(&bind, cancel).await?;
+        Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
+        let mut context = WriteContext::new(&catalog, parameters, cancel);
+        context.environment = environment.into();
+        let outcome = Box::pin(self.run_steps(&bound, &mut context, snapshot)).await;
+        match self.end_writes(outcome, &catalog, cancel).await {
+            Ok(Outcome::Done { tag }) => Ok(Outcome::Done { tag: tag.replacen("INSERT 0", "SELECT", 1) }),
+            other => other.map_err(|error| without_hidden_values(error, &bound, &catalog)),
+        }
+    }
+
     /// Binds a statement, and locks the tables that it turns out to write. It is bound again if it has waited for DDL.
     pub(super) async fn bind_and_lock(
         &mut self,
@@ -75,14 +129,21 @@ impl WriteExecutor<'_> {
     ) -> Result<LockedWrite, SqlError> {
         let bind = |session: &Session, catalog: &StatementCatalog| {
             let planning = session.planning(catalog).with_parameters(parameters);
-            let bound = planning.bind_write(syntax);
+            (planning.bind_write(syntax), Arc::clone(planning.environment()))
+        };
+        self.lock_bound(&bind, cancel).await
+    }
+
+    async fn lock_bound(&mut self, bind: Binding<'_>, cancel: &CancellationToken) -> Result<LockedWrite, SqlError> {
+        let bind = |session: &Session, catalog: &StatementCatalog| {
+            let (bound, environment) = bind(session, catalog);
             let locks = match &bound {
-                _ if planning.environment().read_only => Vec::new(),
+                _ if environment.read_only => Vec::new(),
                 Ok(bound) => bound.table_uses().map(|used| (used.table.id, used.lock)).collect(),
                 // The holder of a lock may be adding the very column that is missing.
                 Err(_) => catalog.named.ids().into_iter().map(|table| (table, LockMode::RowShare)).collect(),
             };
-            ((bound, Arc::clone(planning.environment())), locks)
+            ((bound, environment), locks)
         };
         let (snapshot, mut catalog, (bound, environment)) = self.session.snapshot_with_locks(bind, cancel).await?;
         if let Some(command) = bound.iter().flat_map(BoundStatement::operations).find_map(BoundOperation::command) {
@@ -148,6 +209,10 @@ impl WriteExecutor<'_> {
             }
             BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await?,
             BoundOperation::Insert(insert) => Box::pin(self.insert(insert, syntax, context, snapshot)).await?,
+            BoundOperation::Change(change) if let Some(cursor) = &change.cursor => {
+                let change = Box::pin(self.at_cursor(change, cursor, context)).await?;
+                Box::pin(self.run_change(&change, context, snapshot)).await?
+            }
             BoundOperation::Change(change) => Box::pin(self.run_change(change, context, snapshot)).await?,
             BoundOperation::Merge(merge) => Box::pin(self.merge(merge, context, snapshot)).await?,
         };

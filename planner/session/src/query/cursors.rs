@@ -1,5 +1,6 @@
 //! SQL cursors: DECLARE starts a query, and FETCH returns its rows in portions.
 
+mod locked;
 mod rows;
 
 use std::collections::HashMap;
@@ -16,10 +17,15 @@ use meridian_planner_base::activity::{Kept, KeptKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
 use meridian_planner_syntax::statement::{Declare, Direction};
-use meridian_proto::sqlstate::{DUPLICATE_CURSOR, INVALID_CURSOR_NAME, NO_ACTIVE_SQL_TRANSACTION};
+use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{
+    DUPLICATE_CURSOR, INVALID_CURSOR_NAME, INVALID_CURSOR_STATE, NO_ACTIVE_SQL_TRANSACTION,
+};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::locked::RowVersion;
+pub(crate) use self::locked::{CursorLocks, LockedRows};
 use self::rows::CursorRows;
 use super::PlannedQuery;
 use crate::session::Session;
@@ -36,7 +42,7 @@ pub(crate) struct WeakCursors(Weak<CursorTable>);
 #[derive(Default)]
 struct CursorTable {
     by_name: std::sync::Mutex<HashMap<String, SqlCursor>>,
-    /// Number of cursors declared so far.
+    /// Number of cursors declared so far, and of changes through them.
     declared: Arc<AtomicU64>,
     unnamed_count: Arc<AtomicU64>,
     /// The caller's cursors, in a session that only reads for a function.
@@ -54,6 +60,10 @@ struct SqlCursor {
     is_pinned: bool,
     number: u64,
     rows: Arc<Mutex<CursorRows>>,
+    /// `None` without FOR UPDATE or FOR SHARE, and once the locks have ended.
+    locked: Option<Arc<LockedRows>>,
+    /// The changes of the row that was changed last.
+    versions: Vec<RowVersion>,
     _listed: Option<Arc<Kept>>,
 }
 
@@ -91,9 +101,12 @@ impl Cursors {
         self.0.declared.load(Ordering::Relaxed)
     }
 
-    /// Closes all cursors that were declared after a mark.
+    /// Closes all cursors that were declared after a mark, and forgets the later changes through the others.
     pub(crate) fn end_since(&self, mark: u64) {
-        self.by_name().retain(|_, cursor| cursor.number <= mark);
+        self.by_name().retain(|_, cursor| {
+            cursor.versions.retain(|version| version.number <= mark);
+            cursor.number <= mark
+        });
     }
 
     /// Reads all rows of cursors that outlive the transaction, since their snapshot ends with it.
@@ -116,6 +129,7 @@ impl Cursors {
     /// Closes the cursors of a transaction that ended. Cursors WITH HOLD stay if it committed.
     pub(crate) fn end(&self, committed: bool) {
         self.by_name().retain(|_, cursor| {
+            cursor.locked = None;
             cursor.is_committed |= committed && cursor.holds;
             cursor.is_committed || cursor.is_pinned
         });
@@ -149,10 +163,58 @@ impl Cursors {
         self.by_name().insert(name.to_owned(), cursor);
     }
 
+    /// Gives a new cursor its row in `pg_cursors`, and the rows that its query has locked.
+    pub(crate) fn attach(&self, name: &str, listed: Option<Arc<Kept>>, locks: CursorLocks) {
+        if let Some(cursor) = self.by_name().get_mut(name) {
+            *cursor = SqlCursor { _listed: listed, locked: locks.rows, ..cursor.clone() };
+        }
+    }
+
+    /// The row of a table at which a cursor stands. The batch is empty after a DELETE through the cursor.
+    pub(crate) async fn current_row(&self, name: &str, table: &Table) -> Result<RecordBatch, SqlError> {
+        let index = self.current_index(name).await?;
+        let cursor = self.find(name)?;
+        let Some(locked) = &cursor.locked else {
+            let message = "WHERE CURRENT OF is supported only for a cursor that holds row locks";
+            return Err(SqlError::unsupported(message).with_hint("Open it with FOR UPDATE, in the same transaction."));
+        };
+        let rows = locked.of_table(name, table)?;
+        let newest = cursor.versions.iter().rfind(|version| version.index == index && version.table == table.id);
+        Ok(newest.map_or_else(|| rows.slice(index, 1), |version| version.row.clone()))
+    }
+
+    /// Notes the new version of [`Self::current_row`].
+    pub(crate) async fn note_change(&self, name: &str, table: &Table, row: RecordBatch) -> Result<(), SqlError> {
+        let index = self.current_index(name).await?;
+        let number = self.0.declared.fetch_add(1, Ordering::Relaxed) + 1;
+        if let Some(cursor) = self.by_name().get_mut(name) {
+            cursor.versions.retain(|version| version.index == index);
+            cursor.versions.push(RowVersion { number, index, table: table.id, row });
+        }
+        Ok(())
+    }
+
+    async fn current_index(&self, name: &str) -> Result<usize, SqlError> {
+        let index = self.find(name)?.rows.lock().await.current();
+        index
+            .ok_or_else(|| SqlError::new(INVALID_CURSOR_STATE, format!("cursor \"{name}\" is not positioned on a row")))
+    }
+
     fn new_cursor(&self, columns: Vec<OutputColumn>, schema: SchemaRef, rows: CursorRows) -> SqlCursor {
         let number = self.0.declared.fetch_add(1, Ordering::Relaxed) + 1;
         let rows = Arc::new(Mutex::new(rows));
-        SqlCursor { columns, schema, holds: false, is_committed: false, is_pinned: false, number, rows, _listed: None }
+        SqlCursor {
+            columns,
+            schema,
+            holds: false,
+            is_committed: false,
+            is_pinned: false,
+            number,
+            rows,
+            locked: None,
+            versions: Vec::new(),
+            _listed: None,
+        }
     }
 
     fn find(&self, name: &str) -> Result<SqlCursor, SqlError> {
@@ -208,12 +270,16 @@ impl Session {
         let planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
         self.code.attach_host();
         let PlannedQuery { columns, plan, locks_rows, .. } = planned?;
-        let (columns, schema, source) = match locks_rows {
-            false => (columns, plan.schema(), start(plan, &self.gateway, &stop)?),
-            true => match Box::pin(self.dml().run_query(query, parameters, cancel)).await? {
-                Outcome::Rows { columns, schema, rows, .. } => (columns, schema, rows),
+        let (columns, schema, source, locked) = if locks_rows {
+            self.cursor_locks = CursorLocks::wanted_if(!query.tree()?.locks.is_empty());
+            let outcome = Box::pin(self.dml().run_query(query, parameters, cancel)).await;
+            let locked = std::mem::take(&mut self.cursor_locks).rows;
+            match outcome? {
+                Outcome::Rows { columns, schema, rows, .. } => (columns, schema, rows, locked),
                 other => return Ok(other),
-            },
+            }
+        } else {
+            (columns, plan.schema(), start(plan, &self.gateway, &stop)?, None)
         };
         let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
         let is_committed = self.transaction.is_none();
@@ -222,8 +288,13 @@ impl Session {
         }
         let kind = KeptKind::Cursor { holds: *holds, scrolls: *scrolls };
         let _listed = self.present.as_ref().map(|present| present.list(name, kind));
-        let cursor =
-            SqlCursor { holds: *holds, is_committed, _listed, ..self.cursors.new_cursor(columns, schema, rows) };
+        let cursor = SqlCursor {
+            holds: *holds,
+            is_committed,
+            locked,
+            _listed,
+            ..self.cursors.new_cursor(columns, schema, rows)
+        };
         self.cursors.by_name().insert(name.clone(), cursor);
         Ok(Outcome::Done { tag: "DECLARE CURSOR".to_owned() })
     }

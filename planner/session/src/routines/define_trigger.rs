@@ -33,7 +33,14 @@ impl Session {
         create: &CreateTrigger,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let table = catalog.target(&create.table)?;
+        let table = catalog.target(&create.table).map_err(|error| {
+            let is_view = catalog.object(&create.table).is_some_and(|object| object.view_options().is_some());
+            if is_view && !create.trigger.is_for_rows {
+                SqlError::unsupported("triggers on views are not supported")
+            } else {
+                error
+            }
+        })?;
         catalog.check_table(&table, Privileges::TRIGGER)?;
         let function = RoutineName { is_procedure: None, name: create.function.clone(), types: Some(Vec::new()) };
         let callee = catalog.callee(&*catalog.find_routine(&function)?)?;

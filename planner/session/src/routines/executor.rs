@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_pgtypes::Format;
-use meridian_planner_base::activity::Doing;
+use meridian_planner_base::activity::{Doing, Kept, KeptKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Notice, Outcome};
 use meridian_planner_base::settings::Settings;
@@ -15,6 +15,7 @@ use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::routines::lookup::DISTRIBUTED_EXEC;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_plpgsql::executor::{
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::state::{Level, changes_rows};
+use crate::query::cursors::CursorLocks;
 use crate::session::Session;
 use crate::stream::{cancellable, check, forwarding, with_cancel};
 use crate::transaction::open::Extent;
@@ -63,7 +65,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         if std::mem::replace(&mut code.cache.set_config_count, set_config_count) != set_config_count {
             code.cache.invalidate();
         }
-        code.cache.by_scope.entry(code.level.scope).or_default()
+        code.cache.by_scope.entry(Arc::clone(&code.level.scope)).or_default()
     }
 
     fn catalog(&self) -> StatementCatalog {
@@ -128,13 +130,18 @@ impl StatementExecutor for RoutineExecutor<'_> {
             let cancel = self.session.code.cancel();
             let stop = CancellationToken::new();
             self.session.code.detach_host(&stop);
+            self.session.cursor_locks = CursorLocks::wanted_if(matches!(query.statement, Statement::LockingQuery(_)));
             let outcome = forwarding(&cancel, &stop, self.run_nested(query)).await;
+            let locks = std::mem::take(&mut self.session.cursor_locks);
             self.session.code.attach_host();
             let Outcome::Rows { columns, schema, rows, .. } = outcome? else {
                 return Err(SqlError::new(INVALID_CURSOR_DEFINITION, "cannot open a statement without rows as cursor"));
             };
             let cursors = &self.session.cursors;
             cursors.open(&name, (columns, schema, rows), stop, options.scrolls, &self.session.memory_pool());
+            let kind = KeptKind::Cursor { holds: false, scrolls: options.scrolls };
+            let row = Kept { name: name.clone(), query: query.text.to_owned(), created_us: clock_us(), kind };
+            cursors.attach(&name, self.session.gateway.activity.list(self.session.pid, row), locks);
             if options.is_pinned && self.session.code.level.may_commit {
                 cancellable(&cancel, cursors.pin(&name)).await?;
             }
@@ -286,7 +293,9 @@ impl<'s> RoutineExecutor<'s> {
             self.restore_settings(former);
             return Err(error);
         }
-        self.session.code.level.scope = callee.oid;
+        // A routine inherits what it does not set, so its compiled code serves only the same callers.
+        let scope = &mut self.session.code.level.scope;
+        *scope = scope.iter().copied().filter(|oid| *oid != callee.oid).chain([callee.oid]).collect();
         self.session.code.level.is_in_definer |= callee.routine.is_definer;
         Ok(EnteredBlock::Routine(former))
     }

@@ -14,8 +14,8 @@ use meridian_proto::object::Trigger;
 use tokio_util::sync::CancellationToken;
 
 use super::host::Loan;
-use super::reach::may_reach;
-use crate::dml::routine_host::{CodeContext, RoutineHost, TriggerCall, TriggerRows};
+use super::reach::{may_reach, reads_table};
+use crate::dml::routine_host::{CodeContext, RoutineHost, RowCode, TriggerCall, TriggerRows};
 use crate::dml::write_state::WriteState;
 use crate::session::Session;
 
@@ -81,5 +81,10 @@ impl RoutineHost for Session {
 
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {
         may_reach(trigger, table, catalog)
+    }
+
+    fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
+        // The rewrite of a table by DDL has no earlier rows to show.
+        self.code.running.may_fire && self.code.level.node.is_none() && reads_table(code, table, catalog)
     }
 }

@@ -1,5 +1,8 @@
-//! Decides whether triggers can reach a table. The answer is no only where every statement of theirs is known, and
-//! names nothing but other tables that lead nowhere else.
+//! Decides whether code can reach a table. The answer is no only where each of its statements is known, and names
+//! nothing but other relations that lead nowhere else.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
 
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_plpgsql::cache::RoutineBody;
@@ -7,8 +10,9 @@ use meridian_planner_syntax::routines::program::Sql;
 use meridian_planner_syntax::routines::reach::{Reach, statements_of};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
-use meridian_proto::object::Trigger;
+use meridian_proto::object::{ObjectKind, Trigger};
 
+use crate::dml::routine_host::RowCode;
 use crate::dml::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
@@ -21,6 +25,62 @@ pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCat
         reach_of(sql, catalog)
             .is_none_or(|reach| reach.names.iter().any(|name| may_lead_to(name, reach.writes, table, catalog)))
     })
+}
+
+/// Unlike [`may_reach`], this follows calls and views, and does not count the checks and actions of foreign keys.
+pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
+    let mut open = match code {
+        RowCode::Trigger(trigger) => vec![trigger.function],
+        RowCode::Routine(name) => routines_named(name, catalog),
+        RowCode::Expression(text) => objects_of(&Sql::expression(text).text, table, catalog).unwrap_or_default(),
+    };
+    open.retain(|oid| catalog.callee_by_oid(*oid).is_ok_and(|callee| callee.routine.stability.is_none()));
+    let mut seen: HashSet<u32> = open.iter().copied().collect();
+    while let Some(oid) = open.pop() {
+        let Some(texts) = statements_in(oid, catalog) else { return true };
+        for text in texts {
+            let Some(objects) = objects_of(&text, table, catalog) else { return true };
+            open.extend(objects.into_iter().filter(|oid| seen.insert(*oid)));
+        }
+    }
+    false
+}
+
+/// The statements of a view or a routine; `None` if they are not all known.
+fn statements_in(oid: u32, catalog: &StatementCatalog) -> Option<Vec<String>> {
+    let object = catalog.overlay.objects_of(&catalog.view).find(|object| object.oid == oid)?;
+    if let ObjectKind::View(view) = &object.kind {
+        return Some(vec![view.query.clone()]);
+    }
+    let body = RoutineBody::parse(&catalog.callee(object).ok()?.routine).ok()?;
+    let statements = match &body {
+        RoutineBody::Sql(statements) => statements.iter().collect(),
+        RoutineBody::Program(program) => statements_of(&program.block)?,
+    };
+    Some(statements.into_iter().map(|sql| sql.text.clone()).collect())
+}
+
+/// The OIDs of the views and routines that a statement runs; `None` if it may use the table itself.
+fn objects_of(text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Vec<u32>> {
+    let called = RefCell::new(Vec::new());
+    let note_call = |name: &str| {
+        called.borrow_mut().extend(routines_named(name, catalog));
+        false
+    };
+    let reach = Reach::of(text, &note_call).filter(|reach| !reach.names.contains(&table.name))?;
+    let objects = catalog.overlay.objects_of(&catalog.view);
+    let views =
+        objects.filter(|object| matches!(object.kind, ObjectKind::View(_)) && reach.names.contains(&object.name));
+    let is_written = |id| reach.writes && catalog.table(id).is_some_and(|written| reach.names.contains(&written.name));
+    let fired =
+        catalog.triggers().filter(|(_, trigger)| is_written(trigger.table)).map(|(_, trigger)| trigger.function);
+    Some(views.map(|view| view.oid).chain(fired).chain(called.take()).collect())
+}
+
+fn routines_named(name: &str, catalog: &StatementCatalog) -> Vec<u32> {
+    let objects = catalog.overlay.objects_of(&catalog.view);
+    let named = objects.filter(|object| matches!(&object.kind, ObjectKind::Routine(routine) if routine.name == name));
+    named.map(|object| object.oid).collect()
 }
 
 fn reach_of(sql: &Sql, catalog: &StatementCatalog) -> Option<Reach> {

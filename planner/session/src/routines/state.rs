@@ -1,7 +1,7 @@
 //! A session's state while code runs, and the bounds between a statement and those that its code executes.
 
 use std::any::Any;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -12,11 +12,13 @@ use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::writes::has_write;
+use meridian_proto::NodeId;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, STATEMENT_TOO_COMPLEX};
-use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
+use crate::dml::routine_host::PendingRows;
 use crate::dml::write_state::WriteState;
 use crate::query::cursors::{Cursors, WeakCursors};
 use crate::query::explain::Watched;
@@ -45,11 +47,11 @@ pub(super) struct Level {
     pub trigger_depth: i32,
     /// Whether COMMIT and ROLLBACK are allowed.
     pub may_commit: bool,
-    /// OID of the innermost routine with settings of its own; 0 if there is none.
-    pub scope: u32,
+    /// OIDs of the running routines that have a role or settings of their own, the innermost last.
+    pub scope: Arc<[u32]>,
     pub is_in_definer: bool,
     /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
-    pub pending: Vec<(TableId, Option<Arc<HashSet<u128>>>)>,
+    pub pending: Vec<PendingRows>,
     /// The data node to whose chunks `distributed_exec` limits the statement.
     pub node: Option<NodeId>,
     /// The scope of the running statement, as its environment holds it.
@@ -70,7 +72,7 @@ pub(super) struct Running {
 #[derive(Default)]
 pub(super) struct RoutineCaches {
     /// The cache of each [`Level::scope`].
-    pub by_scope: BTreeMap<u32, RoutineCache>,
+    pub by_scope: BTreeMap<Arc<[u32]>, RoutineCache>,
     pub set_config_count: u64,
 }
 
@@ -201,8 +203,9 @@ impl Session {
         if self.hides_chunks() {
             Box::pin(self.empty_dropped_chunks(statement, cancel)).await?;
         }
-        let may_fire =
-            changes_rows(statement) || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. });
+        let may_fire = changes_rows(statement)
+            || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. })
+            || matches!(statement, Statement::CreateTableAs(create) if has_write(&create.query));
         self.code.running = Running { may_fire, ..Running::default() };
         self.code.host.expects_writes.store(false, Ordering::Relaxed);
         self.code.host.caller().cancel = cancel.clone();

@@ -78,12 +78,15 @@ impl Session {
                 self.retry_policy(statement)
             }
             Statement::Explain { statement, .. } if statement.as_write().is_some() => RetryPolicy::Repeated,
+            // The write within has its own attempts.
+            Statement::CopyTo(copy) if copy.writes() => RetryPolicy::Once,
             Statement::Query(_)
             | Statement::LockingQuery(_)
             | Statement::Insert(_)
             | Statement::Change(_)
             | Statement::CopyFrom(_)
             | Statement::CopyTo(_)
+            | Statement::Declare(_)
             | Statement::LockTables(_) => RetryPolicy::Repeated,
             Statement::Merge(_)
             | Statement::Steps(_)
@@ -117,7 +120,6 @@ impl Session {
             | Statement::Database(_)
             | Statement::Deallocate { .. }
             | Statement::DropExtensions { .. }
-            | Statement::Declare(_)
             | Statement::DiscardAll
             | Statement::Execute { .. }
             | Statement::Explain { .. }
@@ -153,6 +155,7 @@ impl Session {
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
             return Box::pin(self.attempt(statement, parameters, cancel)).await;
         }
+        let cursor_mark = self.cursors.mark();
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -167,6 +170,7 @@ impl Session {
                 Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
                 result => return result,
             }
+            self.cursors.end_since(cursor_mark);
             if let Some(mark) = mark {
                 self.go_back(mark).await?;
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::DroppedChunk;
 use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::writes::has_write;
 use meridian_proto::command::Command;
 use meridian_proto::{ChunkId, TableId};
 use tokio_util::sync::CancellationToken;
@@ -31,6 +32,7 @@ impl Session {
             Statement::Insert(insert) => Some(&insert.target.name),
             Statement::CopyFrom(copy) => Some(&copy.table),
             Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_) | Statement::Continuous(_) => None,
+            Statement::CreateTableAs(create) if has_write(&create.query) => None,
             _ => return Ok(()),
         };
         let target = target.and_then(|name| self.current_catalog().resolve(name)).map(|table| table.id);

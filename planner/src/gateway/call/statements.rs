@@ -244,6 +244,7 @@ fn has_returning(statement: &Statement) -> bool {
     match statement {
         Statement::Insert(insert) => insert.returning.is_some(),
         Statement::Change(change) => change.has_returning,
+        Statement::CopyTo(copy) => copy.writes(),
         Statement::Steps(_) => true,
         _ => false,
     }

@@ -267,7 +267,8 @@ impl Connection<'_> {
         rows_max: u64,
     ) -> Result<PortalState, Failure> {
         self.door.counters.statements.add(1);
-        if self.implicit || !self.wire.next_is_sync() {
+        let copies_writes = matches!(&prepared.statement, Statement::CopyTo(copy) if copy.writes());
+        if self.implicit || copies_writes || !self.wire.next_is_sync() {
             self.session.begin_implicit().await;
             self.implicit = true;
         }

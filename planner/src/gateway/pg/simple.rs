@@ -46,6 +46,11 @@ impl Connection<'_> {
 
     async fn query_statement(&mut self, statement: Statement, is_last: bool) -> Result<(), Failure> {
         self.door.counters.statements.add(1);
+        // Deleted rows that cannot be sent must stay.
+        if matches!(&statement, Statement::CopyTo(copy) if copy.writes()) {
+            self.session.begin_implicit().await;
+            self.implicit = true;
+        }
         let running = self.start(CancellationToken::new());
         let outcome = running.watch(self.wire, self.session.run(statement, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {

@@ -11,8 +11,8 @@ use sqlparser::tokenizer::Token;
 
 use super::conditions::sqlstate_of;
 use super::program::{
-    Block, CursorDefinition, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise, SUBJECT,
-    Source, Sql, Step, Target,
+    ASSIGNED, Block, CursorDefinition, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise,
+    SUBJECT, Source, Sql, Step, Target,
 };
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::tokens::{Cursor, offset_of, split, tokenize};
@@ -274,24 +274,34 @@ fn condition(cursor: &mut Cursor) -> Result<String, SqlError> {
 }
 
 fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
-    let (target, mut index) = (target(cursor)?, None);
-    if cursor.eat(&Token::LBracket) {
-        index = Some(expression(cursor, &["]"])?);
-        cursor.expect(&Token::RBracket)?;
-    }
+    let start = cursor.rest();
+    let target = target(cursor)?;
+    let name = text_of(cursor.text, &start[..start.len() - cursor.rest().len()]);
+    let path = if cursor.peek() == Some(&Token::LBracket) { until(cursor, &[":=", "="]) } else { &[] };
     becomes(cursor)?;
-    Ok(Step::Assign { target, index, value: expression(cursor, &[])? })
+    let value = text_until(cursor, &[])?;
+    let Some((_, inner)) = path.split_first() else {
+        return Ok(Step::Assign { target, index: None, whole: None, value: Sql::expression(value) });
+    };
+    let whole = Sql::expression(&format!("({name}).\"{ASSIGNED}\"[({value})]{}", text_of(cursor.text, path)));
+    // One element of an array is the common case, and needs no further plan.
+    let mut inner = Cursor::new(cursor.text, inner);
+    let index = expression(&mut inner, &["]", ":"]).ok().filter(|_| inner.eat(&Token::RBracket) && inner.is_end());
+    Ok(match index {
+        Some(_) => Step::Assign { target, index, whole: Some(whole), value: Sql::expression(value) },
+        None => Step::Assign { target, index, whole: None, value: whole },
+    })
 }
 
 fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
     if cursor.eat_word("foreach") {
-        let target = target(cursor)?;
+        let targets = list(cursor, target)?;
         if cursor.is_word("slice") {
             return Err(SqlError::unsupported("FOREACH with SLICE is not supported"));
         }
         cursor.expect_word("in")?;
         cursor.expect_word("array")?;
-        return Ok(Iteration::Elements { target, array: expression(cursor, &["loop"])? });
+        return Ok(Iteration::Elements { targets, array: expression(cursor, &["loop"])? });
     }
     if !cursor.eat_word("for") {
         return clause(cursor, "while", &["loop"]).map(Iteration::While);

@@ -110,6 +110,8 @@ pub enum Step {
     Assign {
         target: Target,
         index: Option<Sql>,
+        /// With an index: the target's whole new value, for a target that is no array.
+        whole: Option<Sql>,
         value: Sql,
     },
     /// IF and CASE. Conditions name the subject as [`SUBJECT`]. Without `otherwise`, one of them must hold.
@@ -171,7 +173,7 @@ pub enum Iteration {
     While(Option<Sql>),
     Range { name: String, is_reverse: bool, from: Sql, to: Sql, by: Option<Sql> },
     Rows { targets: Vec<Target>, source: Source },
-    Elements { target: Target, array: Sql },
+    Elements { targets: Vec<Target>, array: Sql },
     Cursor { record: String, open: OpenCursor },
 }
 
@@ -221,6 +223,9 @@ impl Sql {
         Self::statement(format!("SELECT {text}"))
     }
 }
+
+/// The field in `(target).marker[value][1].a`, which means the target with the value in the place of that part.
+pub const ASSIGNED: &str = "meridian.assigned";
 
 impl Handler {
     pub fn catches(&self, sqlstate: &str) -> bool {

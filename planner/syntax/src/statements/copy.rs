@@ -9,20 +9,21 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
+use super::writes::{classify, has_write, returns_rows};
 use crate::name::Name;
-use crate::statement::{CopyFrom, CopyTo, Statement};
+use crate::statement::{CopyFrom, CopySource, CopyTo, Statement};
 use crate::tokens::Cursor;
-use crate::trees::{columns_query, parse_query, parse_within};
+use crate::trees::{columns_query, parse_sql, parse_within};
 
 /// Reads a statement after the word COPY.
 pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
-        let query = parse_query(cursor.text, cursor.up_to_close()?)?;
+        let source = parse_source(&Cursor::new(cursor.text, cursor.up_to_close()?))?;
         cursor.expect_word("to")?;
         expect_client(cursor, "STDOUT")?;
         let options = parse_options(cursor)?;
         cursor.expect_end()?;
-        return Ok(Statement::CopyTo(CopyTo { query, options }.into()));
+        return Ok(Statement::CopyTo(CopyTo { source, options }.into()));
     }
     let (schema, name) = cursor.qualified()?;
     let columns = parse_columns(cursor)?;
@@ -40,7 +41,19 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
     cursor.expect_end()?;
-    Ok(Statement::CopyTo(CopyTo { query: columns_query(&Name { schema, name }, &columns)?, options }.into()))
+    let source = CopySource::Query(columns_query(&Name { schema, name }, &columns)?);
+    Ok(Statement::CopyTo(CopyTo { source, options }.into()))
+}
+
+fn parse_source(cursor: &Cursor) -> Result<CopySource, SqlError> {
+    let tree = match parse_sql(cursor.text, cursor.rest())? {
+        ast::Statement::Query(query) if !has_write(&query) => return Ok(CopySource::Query(query.into())),
+        tree => tree,
+    };
+    if !returns_rows(&tree)? {
+        return Err(SqlError::unsupported("COPY query must have a RETURNING clause"));
+    }
+    classify(tree, cursor).map(|write| CopySource::Write(write.into()))
 }
 
 fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {

@@ -39,6 +39,13 @@ pub(crate) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     match parse_query_statement(cursor)? {
         Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
+        Statement::LockingQuery(_) if holds || scrolls => {
+            Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"))
+        }
+        Statement::LockingQuery(locking) if let sqlparser::ast::Statement::Query(tree) = &locking.tree => {
+            let query = Query::of_tree(tree.clone().into());
+            Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
+        }
         Statement::Refused(error) => Err(error),
         _ => Err(SqlError::unsupported("DECLARE CURSOR for this statement is not supported")),
     }

@@ -60,6 +60,9 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
         }
         Dropped::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
         Dropped::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
+        Dropped::View if cursor.is_word("alter") => {
+            return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
+        }
         Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
         Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))

@@ -32,6 +32,8 @@ pub struct InsertColumns {
     pub listed: Vec<AssignedColumn>,
     /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
     pub overrides: bool,
+    /// OVERRIDING USER VALUE: identity columns take their defaults in place of the given values.
+    pub discards: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -102,16 +104,16 @@ impl InsertColumns {
             match column.name.as_str() {
                 NO_COLUMNS => {}
                 OVERRIDING_SYSTEM => columns.overrides = true,
-                OVERRIDING_USER => return Err(SqlError::unsupported("OVERRIDING USER VALUE is not supported")),
+                OVERRIDING_USER => columns.discards = true,
                 _ => columns.listed.push(column),
             }
         }
         Ok(columns)
     }
 
-    /// Whether no field of a column is listed.
+    /// Whether each value becomes a whole column.
     pub fn are_whole(&self) -> bool {
-        self.listed.iter().all(|column| column.path.is_empty())
+        !self.discards && self.listed.iter().all(|column| column.path.is_empty())
     }
 }
 

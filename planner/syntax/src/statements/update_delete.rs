@@ -12,6 +12,7 @@ use crate::statement::Statement;
 use crate::tokens::Cursor;
 use crate::trees::parse_sql;
 use crate::walk::{visit_expressions, visit_relations};
+use crate::write_spellings::CURRENT_OF;
 
 /// An UPDATE or a DELETE.
 pub struct ChangeClauses<'a> {
@@ -109,6 +110,13 @@ impl<'a> ChangeClauses<'a> {
             }
             _ => Err(foreign_form()),
         }
+    }
+
+    /// The name after WHERE CURRENT OF.
+    pub fn cursor(&self) -> Option<String> {
+        let ast::Expr::BinaryOp { left, right, op: ast::BinaryOperator::Eq } = self.condition? else { return None };
+        let (ast::Expr::Identifier(marker), ast::Expr::Identifier(name)) = (&**left, &**right) else { return None };
+        (marker.value == CURRENT_OF).then(|| identifier(name))
     }
 }
 

@@ -25,7 +25,7 @@ pub struct WriteStatement {
 }
 
 impl WriteStatement {
-    /// A query in which the binder has found row locks.
+    /// A query that has row locks, or a write in WITH.
     pub fn of_query(query: &ast::Query) -> Self {
         Self { tree: ast::Statement::Query(Box::new(query.clone())), fingerprint: None, has_returning: false }
     }
@@ -87,6 +87,22 @@ pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 pub fn write_of(query: &ast::Query) -> Option<&ast::Statement> {
     use ast::SetExpr::{Delete, Insert, Merge, Update};
     if let Insert(write) | Update(write) | Delete(write) | Merge(write) = &*query.body { Some(write) } else { None }
+}
+
+/// Whether a query has a write in or after its outermost WITH.
+pub fn has_write(query: &ast::Query) -> bool {
+    write_of(query).is_some()
+        || query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| write_of(&cte.query).is_some())
+        || matches!(&*query.body, ast::SetExpr::Query(inner) if has_write(inner))
+}
+
+pub(super) fn returns_rows(statement: &ast::Statement) -> Result<bool, SqlError> {
+    match statement {
+        ast::Statement::Query(query) => write_of(query).map_or(Ok(true), returns_rows),
+        ast::Statement::Insert(insert) => Ok(insert.returning.is_some()),
+        ast::Statement::Merge(_) => Ok(false),
+        other => Ok(ChangeClauses::try_new(other)?.returning.is_some()),
+    }
 }
 
 /// Whether a tree has a query with FOR UPDATE or FOR SHARE, or a write in or after WITH.
@@ -161,13 +177,10 @@ struct OperationSearch {
 
 impl OperationSearch {
     fn note_write(&mut self, statement: &ast::Statement) -> Result<(), SqlError> {
-        self.has_returning |= match statement {
-            ast::Statement::Query(_) => return Ok(()),
-            ast::Statement::Insert(insert) => insert.returning.is_some(),
-            ast::Statement::Merge(_) => false,
-            other => ChangeClauses::try_new(other)?.returning.is_some(),
-        };
-        self.operation_count += 1;
+        if !matches!(statement, ast::Statement::Query(_)) {
+            self.has_returning |= returns_rows(statement)?;
+            self.operation_count += 1;
+        }
         Ok(())
     }
 }

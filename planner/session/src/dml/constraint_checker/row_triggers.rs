@@ -7,11 +7,12 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, TRIGGERED_DATA_CHANGE_VIOLATION};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::ConstraintChecker;
 use crate::dml::after_events::AfterEvent;
 use crate::dml::executor::WriteExecutor;
+use crate::dml::pending_rows::changed_twice;
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::update_delete::hashes_of_rows;
 use crate::dml::write_state::ActiveTriggers;
@@ -25,16 +26,10 @@ impl ConstraintChecker {
         self.host.as_ref()?.write_state().triggers.as_deref()
     }
 
-    /// Rejects the change of a row that an enclosing statement is about to replace, which would leave two new rows.
+    /// Tells enclosing statements of a change of their rows. It is rejected if those rows are not known yet.
     pub(super) fn check_not_pending(&self, table: &Table, gone: &RecordBatch) -> Result<(), SqlError> {
-        for (_, rows) in self.pending.iter().filter(|(id, _)| *id == table.id) {
-            if hashes_of_rows(table, gone)?.iter().any(|hash| rows.as_ref().is_none_or(|rows| rows.contains(hash))) {
-                let message = format!(
-                    "a trigger or function changes rows of table \"{}\" that the current command is about to change",
-                    table.name
-                );
-                return Err(SqlError::new(TRIGGERED_DATA_CHANGE_VIOLATION, message).with_hint("Use an AFTER trigger."));
-            }
+        for (_, rows) in self.pending.iter().filter(|(id, _)| *id == table.id && gone.num_rows() > 0) {
+            rows.as_ref().ok_or_else(|| changed_twice(table))?.note_changed(&hashes_of_rows(table, gone)?);
         }
         Ok(())
     }

@@ -253,6 +253,10 @@ impl WriteExecutor<'_> {
                 Arc::clone(&run.first_bound)
             } else {
                 match self.planning_in(&context).with_parameters(parameters).bind_insert(statement)?.main {
+                    // The privileges were checked for the first statement only.
+                    BoundOperation::Insert(insert) if insert.access.is_read && !run.first_bound.access.is_read => {
+                        return Ok(None);
+                    }
                     BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
                     _ => return Ok(None),
                 }

@@ -24,6 +24,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 
 use crate::dml::executor::WriteExecutor;
+use crate::dml::routine_host::RoutineHost;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::stream::cancellable;
@@ -56,6 +57,21 @@ impl WriteExecutor<'_> {
             cells.column(index, column, || self.planning_in(context))
         });
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
+    }
+
+    /// Like [`Self::compute_cells`], and lets the functions in the cells write.
+    pub(super) async fn compute_cells_with_writes(
+        &mut self,
+        groups: &[CellGroup],
+        context: &WriteContext<'_>,
+    ) -> Result<ComputedCells, SqlError> {
+        let calls_routine = groups.iter().any(|group| group.row.calls_routine());
+        let loan = if calls_routine { self.session.lend_transaction() } else { None };
+        let computed = self.compute_cells(groups, context).await;
+        if let Some(loan) = loan {
+            self.session.reclaim_transaction(loan).await;
+        }
+        computed
     }
 
     pub(super) async fn compute_cells(

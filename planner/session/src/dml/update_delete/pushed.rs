@@ -103,6 +103,7 @@ impl WriteExecutor<'_> {
                 catalog.view.data_nodes().any(|node| !node.release.shares_fragments()),
                 "a data node runs another release",
             ),
+            (change.cursor.is_some(), "a cursor has the row"),
             (fires, "the table has row triggers"),
             (!change.checks.is_empty(), "a view has a check option"),
             (is_update && moves, "a partitioning column is set"),

@@ -26,6 +26,8 @@ pub(super) struct CursorRows {
     place: i64,
     /// Whether rows are kept after the cursor has passed them.
     scrolls: bool,
+    /// Whether the query has failed. Its remaining rows are unknown.
+    has_failed: bool,
     /// Memory of all kept rows.
     memory: MemoryReservation,
     /// Cancels the query when the cursor is closed.
@@ -40,6 +42,7 @@ impl CursorRows {
             read: 0,
             place: 0,
             scrolls,
+            has_failed: false,
             memory: MemoryConsumer::new("cursor").register(pool),
             _stop: stop.drop_guard(),
         }
@@ -58,7 +61,7 @@ impl CursorRows {
             self.source = None;
             return Ok(false);
         };
-        let batch = batch?;
+        let batch = batch.inspect_err(|_| self.has_failed = true)?;
         if batch.num_rows() > 0 {
             if stays || self.scrolls {
                 self.memory.try_grow(batch.get_array_memory_size())?;
@@ -80,8 +83,16 @@ impl CursorRows {
         Ok(true)
     }
 
+    /// The index of the current row; `None` before the first and after the last.
+    pub(super) fn current(&self) -> Option<usize> {
+        usize::try_from(self.place - 1).ok().filter(|_| self.place <= self.read)
+    }
+
     /// Starts a FETCH.
     pub(super) async fn begin(&mut self, direction: Direction) -> Result<Way, SqlError> {
+        if self.has_failed {
+            return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "the query of the cursor has failed"));
+        }
         match direction {
             Direction::Forward(rows) if rows > 0 => Ok(Way::Forward(rows)),
             Direction::Forward(0) => self.go_to(self.place).await,
@@ -138,7 +149,7 @@ impl CursorRows {
 
     /// Moves to a row, and returns it.
     async fn go_to(&mut self, row: i64) -> Result<Way, SqlError> {
-        if row <= self.place && row > 0 {
+        if row <= self.place && (row > 0 || self.read > 0 && self.rows_from(1, 1).is_none()) {
             self.check_scrolls()?;
         }
         if row > 0 && !self.reach(row).await? {

@@ -1,0 +1,59 @@
+-- WHERE CURRENT OF, and the states of cursors.
+CREATE TABLE t (id int PRIMARY KEY, v int);
+INSERT INTO t VALUES (1, 10), (2, 20), (3, 30);
+CREATE TABLE m (time timestamptz NOT NULL, n int);
+--! SELECT create_hypertable('m', 'time');
+--! ALTER TABLE m SET (timescaledb.compress);
+INSERT INTO m VALUES ('2024-01-01', 1), ('2024-01-01', 1), ('2024-01-01', 2), ('2024-03-01', NULL);
+
+BEGIN;
+DECLARE c CURSOR FOR SELECT v FROM t ORDER BY id FOR UPDATE;
+FETCH c;
+UPDATE t SET id = 7 WHERE CURRENT OF c RETURNING *;
+SAVEPOINT s;
+DELETE FROM t WHERE CURRENT OF c;
+DELETE FROM t WHERE CURRENT OF c;
+ROLLBACK TO s;
+UPDATE t SET v = v + n FROM (VALUES (1), (1)) u (n) WHERE CURRENT OF c RETURNING t.*;
+MOVE c;
+WITH gone AS (DELETE FROM t WHERE CURRENT OF c RETURNING id) TABLE gone;
+SAVEPOINT s;
+DELETE FROM m WHERE CURRENT OF c;
+--> error 24000
+ROLLBACK TO s;
+MOVE ALL c;
+DELETE FROM t WHERE CURRENT OF c;
+--> error 24000
+ROLLBACK TO s;
+COMMIT;
+DELETE FROM t WHERE CURRENT OF c;
+--> error 34000
+SELECT * FROM t ORDER BY id;
+
+-- Only one of several equal rows is the current one.
+DO $$ DECLARE c CURSOR FOR SELECT n FROM m ORDER BY n FOR UPDATE; BEGIN FOR r IN c LOOP UPDATE m SET n = coalesce(r.n, 8) + 1 WHERE CURRENT OF c; END LOOP; END $$;
+SELECT n FROM m ORDER BY n;
+DO $$ DECLARE c refcursor; BEGIN OPEN c FOR SELECT FROM m WHERE n = 2 FOR UPDATE; MOVE c; DELETE FROM m WHERE CURRENT OF c; END $$;
+SELECT n FROM m ORDER BY n;
+--! DO $$ DECLARE c CURSOR FOR TABLE t; BEGIN FOR r IN c LOOP DELETE FROM t WHERE CURRENT OF c; END LOOP; END $$;
+--> error 0A000
+--! DO $$ DECLARE c CURSOR FOR TABLE t FOR UPDATE; BEGIN FOR r IN c LOOP UPDATE t SET v = 0; DELETE FROM t WHERE CURRENT OF c; END LOOP; END $$;
+--> error 0A000
+
+CREATE FUNCTION opened(c refcursor) RETURNS refcursor LANGUAGE plpgsql AS $$ BEGIN OPEN c NO SCROLL FOR SELECT id FROM t ORDER BY id; RETURN c; END $$;
+BEGIN;
+SELECT opened('ids')::text;
+SELECT statement, is_scrollable FROM pg_cursors WHERE name = 'ids';
+FETCH ALL ids;
+DECLARE failing CURSOR FOR SELECT 1 / (id - 3) FROM t;
+SAVEPOINT s;
+MOVE ABSOLUTE 0 ids;
+--> error 55000
+ROLLBACK TO s;
+MOVE ALL failing;
+--> error 22012
+ROLLBACK TO s;
+MOVE ALL failing;
+--> error 55000
+ROLLBACK;
+SELECT count(*) FROM pg_cursors WHERE name = 'ids';
