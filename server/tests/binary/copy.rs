@@ -1,4 +1,6 @@
-//! COPY FROM STDIN: forms, and lines that are wrong.
+//! COPY: its forms, and lines that are wrong.
+
+use futures::TryStreamExt;
 
 use crate::common::{Node, sqlstate_of};
 
@@ -79,4 +81,18 @@ async fn a_row_may_refer_to_one_of_a_later_batch() {
     assert_eq!(sqlstate_of(&sql.copy("COPY t FROM STDIN", &rows(9)).await.unwrap_err()), "23503");
     assert_eq!(sql.copy("COPY t FROM STDIN", &rows(20_000)).await.unwrap(), 20_000);
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "20000");
+}
+
+#[tokio::test]
+async fn rows_are_deleted_only_if_they_were_copied_out() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t AS SELECT '€' AS sign").await;
+    let moved = async |encoding: &str| {
+        let statement = format!("COPY (DELETE FROM t RETURNING *) TO STDOUT (ENCODING '{encoding}')");
+        sql.client.copy_out(&statement).await?.try_collect::<Vec<_>>().await
+    };
+    assert_eq!(sqlstate_of(&moved("LATIN1").await.unwrap_err()), "22P05");
+    assert_eq!(moved("UTF8").await.unwrap().concat(), "€\n".as_bytes());
+    assert_eq!(sql.one("SELECT count(*) FROM t").await, "0");
 }
