@@ -50,7 +50,7 @@ async fn fastest_ms(client: &Client, sql: &str) -> Result<Option<f64>, Error> {
 
 fn grown(template: &str, size: usize) -> String {
     let copy = |part: &str, at: usize| part.replace('#', &(at + 1).to_string()).replace('@', &at.to_string());
-    let template = template.replace('$', &size.to_string());
+    let template = template.replace('$', &size.to_string()).replace('?', "$");
     let parts = template.split(['{', '}']).zip([1, size].into_iter().cycle());
     parts.flat_map(|(part, count)| (0..count).map(move |at| copy(part, at))).collect()
 }

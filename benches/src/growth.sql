@@ -1,6 +1,6 @@
 -- Statements that grow, each after its name. A part in braces is repeated, with `#` counting from 1 and `@` from 0.
--- `$` is the number of copies.
--- The first statement creates their table. A kind that is "limited" is refused beyond 10 or 14 levels.
+-- `$` is the number of copies, and `?` the sign of a parameter.
+-- The first statement creates their table. Queries nest about 120 levels deep, and are refused beyond that.
 table: SET meridian.enable_plan_cache = off; CREATE TEMPORARY TABLE g AS SELECT 1 AS n, 1.5::float8 AS f, 1.5::numeric(10, 2) AS d, 1.5::numeric AS u, 'a'::text AS s, true AS b, timestamptz '2024-01-01' AS t, interval '1 hour' AS i, '[1]'::jsonb AS j, ARRAY[1] AS a
 
 integer sum: SELECT n{ + #} FROM g
@@ -39,12 +39,23 @@ nested subscripts: SELECT {a[}1{]} FROM g
 nested rows: SELECT {ROW(}n{)} IS NULL FROM g
 nested fields: SELECT {(ROW(}n{)).f1} FROM g
 nested comparisons: SELECT {(}b{ = b)} FROM g
-nested BETWEEN (limited): SELECT {(}b{ BETWEEN false AND b)} FROM g
-nested SYMMETRIC (limited): SELECT {(}b{ BETWEEN SYMMETRIC false AND b)} FROM g
+nested BETWEEN: SELECT {(}b{ BETWEEN false AND b)} FROM g
+nested SYMMETRIC: SELECT {(}b{ BETWEEN SYMMETRIC false AND b)} FROM g
 nested IN: SELECT {(}b{ IN (b, n > #))} FROM g
 nested ANY: SELECT {(}b{ = ANY (ARRAY[b]))} FROM g
 nested IS DISTINCT: SELECT {(}b{ IS DISTINCT FROM b)} FROM g
 nested row comparisons: SELECT {(}b{, n) < (b, #)} FROM g
+nested IN of constants: SELECT {(}n{ IN (1, #))::int} FROM g
+nested ALL: SELECT {(}b{ >= ALL (array_fill(b, a)))} FROM g
+nested bounds: SELECT {(b NOT BETWEEN SYMMETRIC true AND }b{)} FROM g
+nested LIKE: SELECT {(}s{ LIKE 't%')::text} FROM g
+nested patterns: SELECT {(}s{ ~ 't')::text} FROM g
+nested IS NULL: SELECT {(}n{ IS NULL)} FROM g
+nested TRY_CAST: SELECT {TRY_CAST(}n{ + 1 AS int)} FROM g
+nested slices: SELECT {(}a{)[1:#]} FROM g
+nested ARRAY: SELECT {(ARRAY[}n{])[1]} FROM g
+nested extract: SELECT {to_timestamp(extract(epoch FROM }t{))} FROM g
+nested sets: SELECT {generate_series(1, }n{)} FROM g
 nested NULLIF: SELECT {nullif(}n{, -#)} FROM g
 nested COALESCE: SELECT {coalesce(}n{, n + #)} FROM g
 nested GREATEST: SELECT {greatest(}i{, i * #)} FROM g
@@ -87,15 +98,26 @@ select list: SELECT n{, n + #} FROM g
 aggregates: SELECT 0{, sum(n + #)} FROM g
 filtered aggregates: SELECT 0{, count(*) FILTER (WHERE n = #)} FROM g
 window functions: SELECT 0{, lag(n, #) OVER (ORDER BY t)} FROM g
+windows: SELECT 0{, sum(n) OVER (ORDER BY t ROWS # PRECEDING)} FROM g
+sets: SELECT 0{, generate_series(#, n * #)} FROM g
+GROUPING: SELECT 0{ + GROUPING(n) * #} FROM g GROUP BY ROLLUP (n) HAVING n = 1
+whole rows: SELECT 0{, g IS NULL OR n = #} FROM g
+parameters: DEALLOCATE ALL; PREPARE p (int{, int}) AS SELECT n{ + ?#} FROM g; EXECUTE p (0{, #})
 GROUP BY: SELECT count(*) FROM g GROUP BY n{, n + #}
 ORDER BY: SELECT n FROM g ORDER BY f{, n + #}
 VALUES: SELECT count(*) FROM (VALUES (0){, (abs(#))}) v
 UNION ALL: SELECT count(*) FROM (SELECT 0{ UNION ALL SELECT n + # FROM g}) u
 chained CTEs: WITH c0 AS (SELECT n FROM g){, c# AS (SELECT n + 1 AS n FROM c@)} SELECT n FROM c$
 nested FROM: {SELECT n + n - 1 AS n FROM (}SELECT n FROM g{) x}
-nested subqueries (limited): SELECT {(SELECT }n{)} FROM g
-nested quotient subqueries (limited): SELECT {(SELECT max(1 / n) + }1{ FROM g)}
-nested IN subqueries (limited): {SELECT n FROM g WHERE n IN (}1{)}
-nested EXISTS (limited): SELECT n FROM g g0 WHERE {EXISTS (SELECT FROM g g# WHERE g#.n = g@.n AND }true{)}
+nested subqueries: SELECT {(SELECT }n{)} FROM g
+nested quotient subqueries: SELECT {(SELECT max(1 / n) + }1{ FROM g)}
+nested IN subqueries: {SELECT n FROM g WHERE n IN (}1{)}
+nested EXISTS: SELECT n FROM g g0 WHERE {EXISTS (SELECT FROM g g# WHERE g#.n = g@.n AND }true{)}
 subqueries: SELECT 0{, (SELECT max(n + #) FROM g h WHERE h.n = g.n)} FROM g
 subqueries in CASE: SELECT CASE{ WHEN n = # THEN (SELECT max(# / n) FROM g h WHERE h.n = g.n)} END FROM g
+nested ARRAY subqueries: SELECT {cardinality(ARRAY(SELECT }n{ FROM g))}
+nested subqueries in COALESCE: SELECT {coalesce((SELECT }n{ FROM g), #)}
+uncorrelated subqueries: SELECT 0{, (SELECT max(n + #) FROM g)}
+sum of subqueries: SELECT 0{ + (SELECT count(*) FROM g h WHERE h.n = g.n + #)} FROM g
+AND of EXISTS: SELECT n FROM g WHERE b{ AND EXISTS (SELECT FROM g h WHERE h.n = g.n AND h.f > -#)}
+OR of IN subqueries: SELECT n FROM g WHERE b{ OR n IN (SELECT n + # FROM g)}

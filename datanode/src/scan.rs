@@ -208,7 +208,14 @@ async fn send_results(
 ) -> Result<(u64, Vec<RecordBatch>), Refusal> {
     let (mut rows, mut kept) = (0, Vec::new());
     while let Some(batch) = stream.next().await {
-        let batch = batch.map_err(|error| refusal_of(&error))?;
+        let batch = batch.map_err(|error| refusal_of(&error));
+        if batch.as_ref().is_err_and(|refusal| meridian_fragment::is_data_exception(refusal.sqlstate())) {
+            // With those of other shards, the rows before the failing one may fill a LIMIT.
+            for batch in kept.drain(..) {
+                outlet.send(batch).await?;
+            }
+        }
+        let batch = batch?;
         if batch.num_rows() > 0 {
             rows += batch.num_rows() as u64;
             // `resize` cannot fail, unlike `try_resize`: the batch is already in memory. Counting it lowers the share

@@ -15,6 +15,7 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use futures::TryStreamExt;
 
 use crate::buckets::BucketAggregateExec;
+use crate::deferred_errors::ErrorDeferral;
 use crate::each_slot::EachSlotExec;
 use crate::gap_fill::GapFillExec;
 use crate::leaf::{PART_BATCH_ROWS, pause};
@@ -37,9 +38,10 @@ pub fn is_one_step(plan: &Plan) -> bool {
     plan.is::<BucketAggregateExec>() || plan.is::<MetadataAggregateExec>()
 }
 
-/// The fragment as it is executed: with pauses, and with windows that count their memory.
+/// The fragment as it is executed: with pauses, deferred errors, and windows that count their memory.
 pub fn paced(fragment: &Plan) -> Result<Plan> {
-    if finishes_slots(fragment) { with_pauses(Arc::clone(fragment)).data() } else { Ok(Arc::clone(fragment)) }
+    let plan = if finishes_slots(fragment) { with_pauses(Arc::clone(fragment)).data()? } else { Arc::clone(fragment) };
+    ErrorDeferral::IN_FRAGMENT.apply_to(&plan)
 }
 
 fn with_pauses(plan: Plan) -> Result<Transformed<Plan>> {

@@ -34,7 +34,8 @@ impl From<ArrowError> for SqlError {
     }
 }
 
-fn translate(error: &DataFusionError) -> SqlError {
+/// The error that a client would get.
+pub fn translate(error: &DataFusionError) -> SqlError {
     match error {
         DataFusionError::External(inner) => translate_any(inner.as_ref()),
         DataFusionError::ArrowError(inner, _) => translate_arrow(inner),

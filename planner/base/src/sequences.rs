@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
@@ -18,6 +18,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 use crate::error::SqlError;
+use crate::supervision::block_on;
 
 /// Maximum wait for the meta group.
 const META_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,6 +45,8 @@ struct Inner {
     /// Last value that a session got from a sequence, by session and sequence.
     given: HashMap<(i32, u32), i64>,
     last: HashMap<i32, u32>,
+    /// The lock under which a session takes values. A plan's partitions run at once, and `given` must be the newest.
+    session_locks: HashMap<i32, Arc<tokio::sync::Mutex<()>>>,
     /// The last restore and the last `setval` of each other access node, when the ranges were reserved.
     recalls: Vec<String>,
     /// The catalog version that `recalls` was read from.
@@ -69,6 +72,8 @@ impl Sequences {
 
     /// The next `count` values of a sequence, for a session.
     pub fn next(&self, session: i32, oid: u32, count: usize) -> Result<Vec<i64>, SqlError> {
+        let session_lock = Arc::clone(self.lock().session_locks.entry(session).or_default());
+        let _serial = session_lock.try_lock().or_else(|_| block_on(session_lock.lock()))?;
         self.notice_recalls();
         let mut values = Vec::with_capacity(count);
         while values.len() < count {
@@ -140,6 +145,7 @@ impl Sequences {
 
     pub fn end_session(&self, session: i32) {
         let mut inner = self.lock();
+        inner.session_locks.remove(&session);
         if inner.last.remove(&session).is_some() {
             inner.given.retain(|(of, _), _| *of != session);
         }

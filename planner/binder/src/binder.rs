@@ -142,7 +142,10 @@ type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
 #[derive(Default)]
 struct Nesting {
     subqueries: usize,
+    row_subqueries: usize,
     betweens: usize,
+    /// All BETWEENs so far, also the finished ones.
+    betweens_begun: usize,
     is_in_domain: bool,
 }
 

@@ -74,7 +74,7 @@ fn operands(node: &mut Node) -> Vec<&mut Expr> {
         }
         Node::Grouping(all) | Node::Subquery(Sublink::Quantified { values: all, .. }, _) => all.iter_mut().collect(),
         Node::IsDistinct(pair) | Node::Subscript(pair) => pair.iter_mut().collect(),
-        Node::Slice(parts) => parts.iter_mut().collect(),
+        Node::Slice(parts) | Node::Between { parts, .. } => parts.iter_mut().collect(),
         Node::Row { fields, marker } => fields.iter_mut().chain(marker.as_deref_mut()).collect(),
         Node::Case(case) => {
             let branches = case.branches.iter_mut().flat_map(|(when, then)| [when, then]);

@@ -1,12 +1,15 @@
 //! Tells which calls can observe one another's side effects.
 
+use std::collections::HashSet;
+use std::sync::Arc;
+
 use crate::registry::{Implementation, Volatility};
-use crate::tree::{Aggregate, Call, Expr, Node, Query};
+use crate::tree::{Aggregate, Call, Expr, Node, Query, Source, Sublink};
 
 /// The state of a session that a call reads or changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateAccess {
-    /// `nextval`, with its argument if that is a constant.
+    /// `nextval`, with the bare name of its sequence if that is a constant.
     Advance(Option<String>),
     SetSequence,
     ReadSequence,
@@ -67,10 +70,9 @@ impl StateAccess {
     pub fn across_clauses(statement: &Query) -> Vec<Self> {
         let (mut seen, mut found) = (Vec::<Self>::new(), Vec::<Self>::new());
         let add = |list: &mut Vec<Self>, access: &Self| list.extend((!list.contains(access)).then(|| access.clone()));
-        statement.visit(&mut |query| {
-            if query.limit.is_some() && query.order.is_empty() {
-                let accesses = query.condition.iter().flat_map(Self::within);
-                accesses.filter(|access| !access.is_ambient()).for_each(|access| add(&mut found, &access));
+        visit_with_views(statement, &mut |query| {
+            for access in stopped_early(query).iter().filter(|access| !access.is_ambient()) {
+                add(&mut found, access);
             }
             for clause in clauses_of(query) {
                 let own: Vec<Self> = clause.into_iter().flat_map(Self::within).collect();
@@ -106,6 +108,49 @@ impl StateAccess {
     }
 }
 
+/// Visits a view once, however often it is read.
+fn visit_with_views(statement: &Query, each: &mut dyn FnMut(&Query)) {
+    let (mut known, mut waiting, mut view) = (HashSet::new(), Vec::new(), None::<Arc<Query>>);
+    loop {
+        view.as_deref().unwrap_or(statement).visit(&mut |query| {
+            each(query);
+            for relation in &query.relations {
+                if let Source::View { query, .. } = &relation.source
+                    && query.volatility >= Volatility::Volatile
+                    && known.insert(Arc::as_ptr(query))
+                {
+                    waiting.push(Arc::clone(query));
+                }
+            }
+        });
+        view = waiting.pop();
+        if view.is_none() {
+            return;
+        }
+    }
+}
+
+/// The accesses of the clauses that a level's LIMIT or EXISTS ends before the last row.
+fn stopped_early(query: &Query) -> Vec<StateAccess> {
+    let mut found = Vec::new();
+    if query.limit.is_some() && query.order.is_empty() {
+        visit_with_views(query, &mut |inner| {
+            // The level's own select list stands above its limit.
+            let targets = inner.targets.iter().filter(|_| !std::ptr::eq(inner, query));
+            found.extend(inner.condition.iter().chain(&inner.having).chain(targets).flat_map(StateAccess::within));
+        });
+    }
+    for expr in query.expressions() {
+        expr.any(&mut |part, depth| {
+            if let (Node::Subquery(Sublink::Exists, inner), 0) = (&part.node, depth) {
+                found.extend(inner.condition.iter().flat_map(StateAccess::within));
+            }
+            false
+        });
+    }
+    found
+}
+
 /// The expressions of a level, in the groups that are evaluated together.
 fn clauses_of(query: &Query) -> Vec<Vec<&Expr>> {
     let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
@@ -115,10 +160,11 @@ fn clauses_of(query: &Query) -> Vec<Vec<&Expr>> {
     single.chain([query.targets.iter().filter(|target| !keys.contains(target)).collect()]).collect()
 }
 
+/// Names that differ only in their schema, quotes or case may mean the same sequence.
 fn constant_name(sequence: &Expr) -> Option<String> {
     match &sequence.node {
         Node::Cast(name, _) => constant_name(name),
-        Node::Constant(name) => Some(name.to_string()),
+        Node::Constant(name) => Some(name.try_as_str()??.rsplit('.').next()?.trim_matches(['"', ' ']).to_lowercase()),
         _ => None,
     }
 }

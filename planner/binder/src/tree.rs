@@ -300,6 +300,11 @@ pub enum Node {
     Not(Box<Expr>),
     Test(Box<Expr>, Test),
     IsDistinct(Box<[Expr; 2]>),
+    /// A value and its bounds, of one type. Only a BETWEEN with others in its operands has this form.
+    Between {
+        parts: Box<[Expr; 3]>,
+        is_symmetric: bool,
+    },
     /// A value, then the values of the same type that it is looked for in.
     In(Vec<Expr>),
     /// An operator between its first argument and each element of its second.
@@ -426,7 +431,7 @@ impl Expr {
             }
             Node::Grouping(all) | Node::Subquery(Sublink::Quantified { values: all, .. }, _) => all.iter().collect(),
             Node::IsDistinct(pair) | Node::Subscript(pair) => pair.iter().collect(),
-            Node::Slice(parts) => parts.iter().collect(),
+            Node::Slice(parts) | Node::Between { parts, .. } => parts.iter().collect(),
             Node::Row { fields, marker } => fields.iter().chain(marker.as_deref()).collect(),
             Node::Case(case) => {
                 let branches = case.branches.iter().flat_map(|(when, then)| [when, then]);

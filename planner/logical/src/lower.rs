@@ -28,12 +28,14 @@ mod groups;
 mod ctes;
 mod set_operations;
 mod pull_up;
+mod fences;
 mod from;
 mod limits;
 mod select;
 mod outputs;
 mod writes;
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -91,6 +93,8 @@ pub(crate) struct Lowering<'a> {
     /// The number of relations so far, with all copies of CTEs and views.
     relations: usize,
     pub has_subqueries: bool,
+    /// Whether any plan so far names an outer column.
+    has_outer_columns: Cell<bool>,
     /// Whether a function waits for other nodes or sessions.
     pub has_awaited_calls: bool,
     /// Whether the statement itself calls `setseed`.
@@ -119,6 +123,8 @@ struct Frame {
     sets: HashMap<usize, Value>,
     /// Whether the expression at hand gives a column its value.
     is_in_target: bool,
+    /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
+    row_subquery: Option<(Arc<tree::Query>, usize, Value)>,
     ctes: Vec<CteRows>,
     /// The scans by which the recursive terms of CTEs read the rows of the step before.
     work_tables: HashMap<usize, LogicalPlan>,
@@ -143,6 +149,7 @@ impl<'a> Lowering<'a> {
             names: 0,
             relations: 0,
             has_subqueries: false,
+            has_outer_columns: Cell::new(false),
             has_awaited_calls: false,
             has_seed: false,
             interleaved: Vec::new(),
@@ -181,6 +188,7 @@ impl<'a> Lowering<'a> {
         if frame.depth == self.depth {
             return Ok(value.clone());
         }
+        self.has_outer_columns.set(true);
         let outer = value.expr.clone().transform_up(|expr| match expr {
             Expr::Column(column) => {
                 let field =
@@ -190,6 +198,11 @@ impl<'a> Lowering<'a> {
             other => Ok(Transformed::no(other)),
         });
         Ok(Value::new(outer.data()?, value.data_type.clone()))
+    }
+
+    /// A search at each level of a long chain of CTEs would take quadratic time.
+    fn names_outer_columns(&self, plan: &LogicalPlan) -> bool {
+        self.has_outer_columns.get() && !plan.all_out_ref_exprs().is_empty()
     }
 
     /// A name that no other column has. EXPLAIN shows its first part.

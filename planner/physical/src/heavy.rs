@@ -22,8 +22,9 @@ use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
-use meridian_fragment::{TreeWalk, counted, inherit_account};
+use meridian_fragment::{ErrorDeferral, TreeWalk, counted, inherit_account, is_data_exception};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::translate;
 use meridian_planner_base::outcome::RowStream;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::many_groups::with_many_groups;
 use crate::operators::facts_of;
+use crate::remote_scan::RemoteScanExec;
 use crate::yielding::YieldingExec;
 
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
@@ -40,6 +42,11 @@ use crate::yielding::YieldingExec;
 const STACK_BYTES: usize = 32 << 20;
 /// Number of finished batches that may wait for the session.
 const BATCHES_MAX: usize = 2;
+
+const DEFERRAL: ErrorDeferral = ErrorDeferral {
+    is_row_error: |error| is_data_exception(&translate(error).sqlstate),
+    fragment_of: |plan| plan.downcast_ref().map(RemoteScanExec::fragment),
+};
 
 /// A gateway's threads for heavy plans.
 pub struct HeavyThreads(Option<Runtime>);
@@ -77,10 +84,10 @@ pub fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
 }
 
 /// The same plan, but its heavy operators yield between batches and end soon after `cancel`, its windows count their
-/// memory, and its aggregates can take very many groups.
+/// memory, its aggregates can take very many groups, and rows beyond its limits raise no errors.
 pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
     if !is_heavy(plan.as_ref()) {
-        return with_many_groups(plan);
+        return DEFERRAL.apply_to(&with_many_groups(plan)?);
     }
     let rewritten = plan.transform_up(|node| {
         if !facts_of(node.as_ref()).is_heavy {
@@ -89,7 +96,7 @@ pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Re
         let node = counted(with_stop(node, cancel)?);
         Ok(Transformed::yes(Arc::new(YieldingExec(node)) as Arc<dyn ExecutionPlan>))
     });
-    with_many_groups(rewritten?.data)
+    DEFERRAL.apply_to(&with_many_groups(rewritten?.data)?)
 }
 
 fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {

@@ -3,7 +3,6 @@
 //! still doubles there is a limit of steps that no sensible statement reaches.
 
 use std::any::TypeId;
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_planner_base::supervision::checkpoint;
@@ -16,12 +15,15 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::ambiguous_words::{TextOrigin, begins_expression, column_named_as_type, is_bare_label, is_table_alias};
 use crate::column_options::column_option;
 use crate::keywords::keyword;
-use crate::walk::visit_expressions;
 
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
 /// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
 const STEPS_PER_TOKEN: usize = 16;
 const STEPS_MIN: usize = 50_000;
+/// Constants after IN from which the fast path is worth a copy of the left side.
+const LONG_LIST_MIN: usize = 8;
+/// The prefix of the first bound of BETWEEN SYMMETRIC.
+pub const SYMMETRIC: &str = "SYMMETRIC";
 
 #[derive(Debug)]
 pub(crate) struct Postgres {
@@ -64,28 +66,16 @@ impl Postgres {
         self.steps_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
-    /// `BETWEEN SYMMETRIC a AND b` takes the bounds in either order.
-    fn between(&self, parser: &mut Parser, expr: &Expr, between: Between) -> Result<Expr, ParserError> {
-        let low = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
-        parser.expect_keyword(Keyword::AND)?;
-        let high = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
-        let negated = between.is_negated;
-        checkpoint();
-        let in_order = |low: &Expr, high: &Expr| {
-            let [expr, low, high] = [expr, low, high].map(|expr| Box::new(expr.clone()));
-            Expr::Between { expr, negated, low, high }
-        };
-        if !between.is_symmetric {
-            return Ok(in_order(&low, &high));
+    /// Parses SYMMETRIC or ASYMMETRIC with the bound after it. sqlparser knows neither, so the first becomes a prefix.
+    fn first_bound(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        if keyword(parser.get_current_token()) != Keyword::BETWEEN {
+            return None;
         }
-        // The copies double with each level, so they count as steps.
-        let step = |_: &Expr| if self.take_step() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
-        if [expr, &low, &high].into_iter().any(|operand| visit_expressions(operand, step).is_break()) {
-            return Err(ParserError::RecursionLimitExceeded);
-        }
-        let (left, right) = (Box::new(in_order(&low, &high)), Box::new(in_order(&high, &low)));
-        let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
-        Ok(Expr::Nested(Box::new(Expr::BinaryOp { left, op, right })))
+        let order = parser.parse_one_of_keywords(&[Keyword::SYMMETRIC, Keyword::ASYMMETRIC])?;
+        Some(parser.parse_subexpr(self.prec_value(Precedence::Between)).map(|bound| match order {
+            Keyword::SYMMETRIC => Expr::Prefixed { prefix: SYMMETRIC.into(), value: Box::new(bound) },
+            _ => bound,
+        }))
     }
 }
 
@@ -107,7 +97,7 @@ fn list_of_constants(parser: &mut Parser, left: &Expr) -> Option<Expr> {
         list.push(Expr::Value(value.with_span(parser.token_at(at + 1).span)));
         at += 2;
     }
-    if *token(at) != Token::RParen {
+    if *token(at) != Token::RParen || list.len() < LONG_LIST_MIN {
         return None;
     }
     (start..=at).for_each(|_| parser.advance_token());
@@ -145,21 +135,6 @@ fn match_operator(parser: &Parser) -> Option<BinaryOperator> {
     })
 }
 
-struct Between {
-    is_negated: bool,
-    is_symmetric: bool,
-}
-
-/// Reads BETWEEN with SYMMETRIC or ASYMMETRIC, which sqlparser does not know; `None` if something else comes next.
-fn eat_between(parser: &mut Parser) -> Option<Between> {
-    use Keyword::{ASYMMETRIC, BETWEEN, NOT, SYMMETRIC};
-    [SYMMETRIC, ASYMMETRIC].into_iter().find_map(|order| {
-        let is_negated = !parser.parse_keywords(&[BETWEEN, order]);
-        let is_eaten = !is_negated || parser.parse_keywords(&[NOT, BETWEEN, order]);
-        is_eaten.then_some(Between { is_negated, is_symmetric: order == SYMMETRIC })
-    })
-}
-
 /// Methods that are delegated to sqlparser's dialect for PostgreSQL.
 macro_rules! like {
     ($($method:ident($($arg:ident: $arg_type:ty),*) -> $result:ty;)*) => {
@@ -178,6 +153,9 @@ impl Dialect for Postgres {
         checkpoint();
         if !self.take_step() {
             return Some(Err(ParserError::RecursionLimitExceeded));
+        }
+        if let Some(bound) = self.first_bound(parser) {
+            return Some(bound);
         }
         if is_values(parser) || is_compound_query(parser) {
             return Some(subquery(parser));
@@ -200,7 +178,7 @@ impl Dialect for Postgres {
         }
     }
 
-    /// Parses the operators that sqlparser lacks, and IS DISTINCT FROM, whose right side ends before AND and OR.
+    /// Parses the operators that sqlparser lacks. Each copies its left side, which takes quadratic time in a nest.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         if let Some(list) = list_of_constants(parser, left) {
             return Some(Ok(list));
@@ -231,21 +209,7 @@ impl Dialect for Postgres {
             let list = list.and_then(|list| parser.expect_token(&Token::RParen).map(|_| list));
             return Some(list.map(|list| Expr::InList { expr: Box::new(left.clone()), list, negated }));
         }
-        if let Some(between) = eat_between(parser) {
-            return Some(self.between(parser, left, between));
-        }
-        let is_equal = if parser.parse_keywords(&[Keyword::IS, Keyword::DISTINCT, Keyword::FROM]) {
-            false
-        } else if parser.parse_keywords(&[Keyword::IS, Keyword::NOT, Keyword::DISTINCT, Keyword::FROM]) {
-            true
-        } else {
-            return None;
-        };
-        let compared = |right: Expr| {
-            let (left, right) = (Box::new(left.clone()), Box::new(right));
-            if is_equal { Expr::IsNotDistinctFrom(left, right) } else { Expr::IsDistinctFrom(left, right) }
-        };
-        Some(parser.parse_subexpr(self.prec_value(Precedence::Is)).map(compared))
+        None
     }
 
     fn parse_column_option(
@@ -338,6 +302,9 @@ fn quantified_operator(parser: &mut Parser) -> Option<BinaryOperator> {
             BinaryOperator::Custom(Some(other.to_string()).filter(is_operator)?)
         }
     };
+    if !is_qualified && !matches!(operator, BinaryOperator::Custom(_)) && keyword_at(parser, 3) == Keyword::ARRAY {
+        return None;
+    }
     (0..length).for_each(|_| parser.advance_token());
     Some(operator)
 }

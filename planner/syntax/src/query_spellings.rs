@@ -5,6 +5,7 @@ use sqlparser::ast::{Expr, Ident, OrderByExpr, WindowSpec};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+pub use crate::dialect::SYMMETRIC;
 use crate::spellings::{is, keyword};
 
 /// The first item of GROUP BY DISTINCT.

@@ -45,7 +45,7 @@ async fn long_conditions_are_answered() {
 
 fn grown(template: &str, size: usize) -> String {
     let copy = |part: &str, at: usize| part.replace('#', &(at + 1).to_string()).replace('@', &at.to_string());
-    let template = template.replace('$', &size.to_string());
+    let template = template.replace('$', &size.to_string()).replace('?', "$");
     let parts = template.split(['{', '}']).zip([1, size].into_iter().cycle());
     parts.flat_map(|(part, count)| (0..count).map(move |at| copy(part, at))).collect()
 }
@@ -58,18 +58,41 @@ async fn check_growth(size: usize, is_chosen: impl Fn(&str) -> bool) {
         include_str!("../../../benches/src/growth.sql").lines().filter_map(|line| line.split_once(": "));
     sql.run(statements.next().unwrap().1).await;
     for (name, template) in statements.filter(|(name, _)| is_chosen(name)) {
-        if name.ends_with("(limited)") {
-            assert_eq!(sql.fail(&grown(template, size)).await.0, "54001", "{name}");
-        } else {
-            assert_eq!(sql.rows(&grown(template, size)).await.len(), 1, "{name}");
-        }
+        assert_eq!(sql.rows(&grown(template, size)).await.len(), 1, "{name}");
     }
     node.assert_no_panic();
 }
 
 #[tokio::test]
 async fn nested_forms_do_not_double_with_each_level() {
-    check_growth(40, |name| name.starts_with("nested") || name.starts_with("CASE in")).await;
+    let has_joins = |name: &str| name.contains("subqueries") || name.contains("EXISTS");
+    check_growth(40, |name| name.starts_with("nested") && !has_joins(name) || name.starts_with("CASE in")).await;
+}
+
+#[tokio::test]
+async fn many_and_deep_subqueries_give_postgresqls_rows() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1,10),(2,20),(3,0)").await;
+    sql.run("CREATE TABLE m (time int NOT NULL, dev int, value text)").await;
+    sql.run("SELECT FROM create_hypertable('m','time','dev',4,chunk_time_interval=>100)").await;
+    sql.run("INSERT INTO m VALUES (1,1,'21'),(2,1,'22'),(1,2,'on'),(1,4,'off'),(3,NULL,NULL)").await;
+    sql.run("CREATE TABLE d AS SELECT 1 dev UNION ALL SELECT 9").await;
+    for (size, template, expected) in [
+        (26, "SELECT * FROM (SELECT id{+ (SELECT #00/t.v)} x, v FROM t) q WHERE v>0", "1757|20 3511|10"),
+        (26, "SELECT CASE{ WHEN v=# THEN (SELECT #00/t.v)} ELSE (SELECT 7/(v-10)) END FROM t", "0 100 100"),
+        (26, "SELECT time FROM m WHERE time>0{ AND NOT EXISTS (SELECT FROM t WHERE id=dev+#)}", "1 3"),
+        (7, "{SELECT id FROM t WHERE id NOT IN (}SELECT dev FROM d{)}", "2 3"),
+        (7, "SELECT id FROM t t0 WHERE {NOT EXISTS (SELECT FROM t t# WHERE t#.id>t@.id AND }true{)}", "3"),
+        (6, "SELECT {(}dev{ NOT BETWEEN SYMMETRIC time AND 0.5)::int} FROM m", "- 0 0 1 1"),
+        (40, "SELECT x FROM t, LATERAL {(SELECT x+1 x FROM }(SELECT id+dev x FROM d) q{) q}", "42 43 44 50 51 52"),
+        (20, "SELECT {coalesce((SELECT }id{ FROM t WHERE v = 0), #)}", "3"),
+    ] {
+        let mut rows = sql.rows(&grown(template, size)).await;
+        rows.sort();
+        assert_eq!(rows.join(" "), expected, "{template}");
+    }
+    node.assert_no_panic();
 }
 
 #[tokio::test]
@@ -113,12 +136,12 @@ async fn what_nests_too_deep_is_refused_soon() {
         format!("SELECT {}{inner}{} FROM h", open.repeat(levels), close.repeat(levels))
     };
     for statement in [
-        nested("(SELECT ", "1", ")", 40),
+        nested("(SELECT ", "1", ")", 200),
         grown("{SELECT n FROM (}SELECT n FROM h{) x}", 1000),
         nested("NOT (", "true", ")", 5000),
         nested("", "n", " + 1", 5000),
         nested("", "n", "::text || 'a'", 5000),
-        format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(30), ")".repeat(30)),
+        format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(200), ")".repeat(200)),
     ] {
         let begin = Instant::now();
         assert_eq!(sql.fail(&statement).await.0, "54001", "{statement:.80}");

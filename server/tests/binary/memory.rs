@@ -175,7 +175,7 @@ async fn plans_do_not_double_with_each_level() {
     let casts = nested(30, "v", |inner| format!("({inner} = 0)::int"));
     small.check(&format!("SELECT {casts} FROM small"), "1").await;
     let between = nested(30, "v > 0", |inner| format!("({inner}) BETWEEN true AND true"));
-    small.check(&format!("SELECT {between} FROM small"), "54001").await;
+    small.check(&format!("SELECT {between} FROM small"), "t").await;
 }
 
 #[tokio::test]

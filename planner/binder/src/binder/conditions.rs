@@ -2,6 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_syntax::query_spellings::SYMMETRIC;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 use sqlparser::ast::{self, BinaryOperator};
 
@@ -12,7 +13,7 @@ use crate::casts::common_type;
 use crate::tree::{Expr, Node, Test};
 use crate::types::Type;
 
-/// Most BETWEENs within one another. Each has its subject twice.
+/// Most BETWEENs around one that must copy long operands, as that of rows does.
 const BETWEENS_MAX: usize = 10;
 
 pub(super) fn too_deep(what: &str, most: usize) -> SqlError {
@@ -62,16 +63,38 @@ impl Binder<'_> {
         Ok(Expr { place, ..Expr::new(Node::IsDistinct(Box::new(self.comparable("=", left, right)?)), Type::Bool) })
     }
 
+    /// BETWEEN becomes comparisons, which can prune. They copy its operands, so a long nest keeps its form.
     pub(super) fn between(&mut self, value: &ast::Expr, bounds: [&ast::Expr; 2], is_negated: bool) -> Result<Expr> {
-        if self.nesting.betweens >= BETWEENS_MAX {
-            return Err(too_deep("Comparisons by BETWEEN", BETWEENS_MAX));
-        }
+        let (low, is_symmetric) = match bounds[0] {
+            ast::Expr::Prefixed { prefix, value } if prefix.value == SYMMETRIC => (value.as_ref(), true),
+            low => (low, false),
+        };
         self.nesting.betweens += 1;
-        let parts = [value, bounds[0], bounds[1]].map(|part| self.expr(part));
+        self.nesting.betweens_begun += 1;
+        let number = self.nesting.betweens_begun;
+        let [value, low, high] = [value, low, bounds[1]].map(|part| self.expr(part));
         self.nesting.betweens -= 1;
-        let [value, low, high] = parts;
-        let (value, symbols) = (value?, if is_negated { ["<", ">"] } else { [">=", "<="] });
-        let terms = vec![self.operate(symbols[0], value.clone(), low?)?, self.operate(symbols[1], value, high?)?];
+        let parts = [value?, low?, high?];
+        if self.nesting.betweens_begun > number && parts.iter().any(is_long) {
+            if let Some(common) = type_of_range(&parts) {
+                let place = parts[0].place;
+                let [value, low, high] = parts.map(|part| self.implicit(part, &common));
+                let node = Node::Between { parts: Box::new([value?, low?, high?]), is_symmetric };
+                let is_within = Expr { place, ..Expr::new(node, Type::Bool) };
+                return Ok(if is_negated { not(is_within) } else { is_within });
+            }
+            if self.nesting.betweens >= BETWEENS_MAX {
+                return Err(too_deep("Comparisons of rows by BETWEEN", BETWEENS_MAX));
+            }
+        }
+        let swapped = is_symmetric.then(|| [0, 2, 1].map(|at| parts[at].clone()));
+        let ranges = [parts].into_iter().chain(swapped).map(|parts| self.in_range(parts, is_negated));
+        ranges.collect::<Result<_>>().map(if is_negated { and } else { or })
+    }
+
+    fn in_range(&mut self, [value, low, high]: [Expr; 3], is_negated: bool) -> Result<Expr> {
+        let symbols = if is_negated { ["<", ">"] } else { [">=", "<="] };
+        let terms = vec![self.operate(symbols[0], value.clone(), low)?, self.operate(symbols[1], value, high)?];
         Ok(if is_negated { or(terms) } else { and(terms) })
     }
 
@@ -167,6 +190,12 @@ fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
         },
         ast::FunctionArguments::None => None,
     }
+}
+
+/// The one type in which a value can be compared with both bounds.
+fn type_of_range([value, low, high]: &[Expr; 3]) -> Option<Type> {
+    let types = [compared_as(">=", value, low).ok()?, compared_as("<=", value, high).ok()?];
+    common_type(&types).ok().filter(|common| !matches!(common, Type::Record(_)))
 }
 
 fn tested(value: Expr, test: Test) -> Expr {

@@ -16,8 +16,10 @@ use crate::registry::Comparison;
 use crate::tree::{Expr, Node, Query, Sublink};
 use crate::types::Type;
 
-/// Most subqueries in expressions within one another. DataFusion checks each again for every one around it.
-const SUBQUERIES_MAX: usize = 14;
+/// Most subqueries in expressions within one another, with those of views. Each adds several levels to a plan.
+const SUBQUERIES_MAX: usize = 128;
+/// Most subqueries within one another that stand for rows. Each is copied for each of its columns.
+const ROW_SUBQUERIES_MAX: usize = 14;
 
 impl Binder<'_> {
     fn subquery(&mut self, query: &ast::Query) -> Result<Query> {
@@ -47,7 +49,13 @@ impl Binder<'_> {
     /// The right side of a comparison with a row. A subquery there stands for the row of its columns.
     pub(super) fn row_or_value(&mut self, written: &ast::Expr) -> Result<Expr> {
         let ast::Expr::Subquery(written) = written else { return self.expr(written) };
-        let record = linked(Sublink::Value, self.subquery_of_rows(written, None)?);
+        if self.nesting.row_subqueries >= ROW_SUBQUERIES_MAX {
+            return Err(too_deep("Subqueries that are compared with rows", ROW_SUBQUERIES_MAX));
+        }
+        self.nesting.row_subqueries += 1;
+        let query = self.subquery_of_rows(written, None);
+        self.nesting.row_subqueries -= 1;
+        let record = linked(Sublink::Value, query?);
         let fields = if let Type::Record(of) = &record.of { of.fields.clone() } else { Vec::new() };
         Ok(self.row(fields.iter().enumerate().map(|(at, field)| field_at(record.clone(), at, field)).collect()))
     }

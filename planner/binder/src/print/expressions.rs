@@ -39,6 +39,10 @@ impl<'a> Printer<'a> {
             Node::Not(inner) => format!("NOT {}", self.operand(inner)),
             Node::Test(inner, test) => format!("{} IS {}", self.operand(inner), words_of(*test)),
             Node::IsDistinct(pair) => self.joined(pair.as_slice(), " IS DISTINCT FROM "),
+            Node::Between { parts, is_symmetric } => {
+                let order = if *is_symmetric { " SYMMETRIC" } else { "" };
+                format!("{} BETWEEN{order} {}", self.operand(&parts[0]), self.joined(&parts[1..], " AND "))
+            }
             Node::In(all) => format!("{} IN ({})", self.operand(&all[0]), self.list(&all[1..])),
             Node::Quantified { call, is_all } => {
                 let (left, array) = (self.operand(&call.arguments[0]), self.expr(&call.arguments[1]));
@@ -85,7 +89,7 @@ impl<'a> Printer<'a> {
         let has_operator = match &self.styled(value).node {
             Node::Call(call) => call.function.is_operator(),
             Node::And(_) | Node::Or(_) | Node::Not(_) | Node::Test(..) | Node::IsDistinct(_) | Node::In(_) => true,
-            Node::Quantified { .. } | Node::Subquery(Sublink::Quantified { .. }, _) => true,
+            Node::Between { .. } | Node::Quantified { .. } | Node::Subquery(Sublink::Quantified { .. }, _) => true,
             _ => false,
         };
         if has_operator { format!("({})", self.expr(value)) } else { self.expr(value) }

@@ -11,6 +11,7 @@ use arrow::compute::{cast, concat, take};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
@@ -25,6 +26,8 @@ use tokio::sync::Mutex;
 
 /// Longest body that a name shows. The names of nested closures would otherwise grow with each level.
 const SHOWN_BYTES_MAX: usize = 256;
+/// Most terms of a body that may take the place of its call. A longer one may be too costly for DataFusion.
+const INLINED_TERMS_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Over {
@@ -193,6 +196,20 @@ impl Properties for Closure {
     fn is_lasting(&self) -> bool {
         self.is_lasting
     }
+}
+
+/// The body of a short closure over the arguments of its call, with `first` in place of the one that it repeats.
+pub(crate) fn inlined_call(call: &ScalarFunction, first: &Expr) -> Option<Expr> {
+    let closure = call.func.inner().downcast_ref::<Closure>()?;
+    let argument = |place: usize| if place == 0 { first } else { &call.args[place] };
+    if closure.over != Over::Value || closure.terms > INLINED_TERMS_MAX {
+        return None;
+    }
+    let inlined = closure.body.clone().transform_up(|part| match part.try_as_col() {
+        Some(input) => Ok(Transformed::yes(argument(closure.inputs.index_of(&input.name)?).clone())),
+        None => Ok(Transformed::no(part)),
+    });
+    inlined.data().ok()
 }
 
 pub(crate) fn needs_single_rows(expr: &Expr) -> bool {

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema};
-use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::{Expr, ExprSchemable};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 
 use super::{Lowering, Result, Value};
 use crate::functions::closure::{Closure, Over, capture_inputs, input_schema, terms_of};
 use crate::functions::simplified;
+use crate::rules::decorrelate::{has_deep_subquery, has_guarded_operand, has_subquery};
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::{compile_closure, is_costly_to_type};
 
@@ -112,21 +113,60 @@ impl<'a> Lowering<'a> {
             return Ok(argument);
         }
         let mut inputs = vec![(variable.expr, variable.data_type)];
-        let type_of = |column: &Column| Ok(self.columns.get(column).cloned().unwrap_or(DataType::Null));
-        let body = capture_inputs(result.expr, &mut inputs, &type_of)?;
+        let (body, guarded) = self.without_guarded_subqueries(result.expr, &inputs[0].0)?;
+        let body = capture_inputs(body, &mut inputs, &|column| Ok(self.type_of(column)))?;
         let schema = Arc::new(DFSchema::try_from(input_schema(&inputs))?);
         // Some kernels run only in their simplified form. Beside side effects, a constant must not be read early.
         let is_pure = over == Over::Value && !body.is_volatile();
         let simple = is_pure.then(|| simplified(self.statement.base, body.clone(), &schema).ok()).flatten();
         let body = guard(simple.unwrap_or(body), &schema)?.data;
         let function = compile_closure(over, body, result.data_type, &inputs, self.statement.base)?;
-        let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| Value::new(expr, data_type));
+        let source =
+            |input: Expr| guarded.iter().find(|(column, _)| *column == input).map_or(input, |(_, part)| part.clone());
+        let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| Value::new(source(expr), data_type));
         self.invoke(&function, [argument].into_iter().chain(captured).collect())
+    }
+
+    /// A closure takes its subqueries as arguments, for all rows. So a part that guards one must be an argument as a
+    /// whole. Returns the body with new columns in place of such parts, and each column with its part.
+    fn without_guarded_subqueries(&mut self, body: Expr, variable: &Expr) -> Result<(Expr, Vec<(Expr, Expr)>)> {
+        let mut guarded = Vec::new();
+        if !has_subquery(&body) {
+            return Ok((body, guarded));
+        }
+        let body = body.transform_down(|part| {
+            if part.is_volatile()
+                || terms_of(&part) > COPIED_TERMS_MAX
+                || is_costly_to_type(&part)
+                || !has_guarded_operand(&part)
+                || part.exists(|inner| Ok(inner == variable))?
+            {
+                // An argument is computed for all rows, so it must not come from a branch.
+                let next = if is_conditional(&part) { TreeNodeRecursion::Jump } else { TreeNodeRecursion::Continue };
+                return Ok(Transformed::new(part, false, next));
+            }
+            let mut inputs = Vec::new();
+            let captured = capture_inputs(part.clone(), &mut inputs, &|column| Ok(self.type_of(column)))?;
+            let data_type = captured.get_type(&DFSchema::try_from(input_schema(&inputs))?)?;
+            let name = self.name("guarded");
+            let column = self.column(Column::new_unqualified(name), data_type).expr;
+            guarded.push((column.clone(), part));
+            Ok(Transformed::new(column, true, TreeNodeRecursion::Jump))
+        })?;
+        Ok((body.data, guarded))
+    }
+
+    fn type_of(&self, column: &Column) -> DataType {
+        self.columns.get(column).cloned().unwrap_or(DataType::Null)
     }
 }
 
+fn is_conditional(expr: &Expr) -> bool {
+    matches!(expr, Expr::Case(_)) || matches!(expr, Expr::BinaryExpr(binary) if binary.op.is_logic_operator())
+}
+
 fn may_copy(value: &Value) -> bool {
-    terms_of(&value.expr) <= COPIED_TERMS_MAX && !value.expr.is_volatile()
+    terms_of(&value.expr) <= COPIED_TERMS_MAX && !value.expr.is_volatile() && !has_deep_subquery(&value.expr)
 }
 
 /// A closure around a long body counts as high, so that the levels above it are compiled in small steps.

@@ -18,11 +18,12 @@ use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::{COPIED_RELATIONS_MAX, Cte, Query, Step};
 use meridian_planner_binder::types::Field;
 
+use super::subqueries::is_correlated;
 use super::value::Typed;
 use super::{Lowering, Result, Rows, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
-use crate::rules::sorted_inputs::{is_sorted, keep_sort};
+use crate::rules::sorted_inputs::{ALL_ROWS, is_sorted, keep_sort};
 
 pub(super) enum CteRows {
     Copied {
@@ -103,6 +104,11 @@ impl Lowering<'_> {
 
     fn cte_rows(&mut self, cte: &Cte, index: usize) -> Result<Rows> {
         match &cte.step {
+            None if needs_all_calls(&cte.query) => {
+                let rows = self.derived(&cte.query, &cte.columns)?;
+                // No rule moves a condition or an outer row below a limit.
+                Ok(Rows { plan: LogicalPlanBuilder::from(rows.plan).limit(0, Some(ALL_ROWS))?.build()?, ..rows })
+            }
             None => self.derived(&cte.query, &cte.columns),
             Some(step) => self.recursion(cte, step, index),
         }
@@ -138,6 +144,12 @@ impl Lowering<'_> {
             self.frames[self.frames.len() - 1 - up].work_tables.get(&index).ok_or_else(|| lost("a CTE"))?.clone();
         Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
+}
+
+/// Whether the reader of a CTE would change the results of its calls, if the two were merged.
+fn needs_all_calls(query: &Query) -> bool {
+    let least = if query.relations.is_empty() { Volatility::Volatile } else { Volatility::Effects };
+    query.volatility >= least && !is_correlated(query)
 }
 
 pub(super) fn with_ctes(plan: LogicalPlan, mut ctes: Vec<Materialized>) -> Result<LogicalPlan> {

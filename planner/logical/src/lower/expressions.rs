@@ -8,11 +8,12 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_binder::registry::Special;
-use meridian_planner_binder::tree::{self, Node, Test};
+use meridian_planner_binder::tree::{self, Node, Sublink, Test};
 use meridian_planner_binder::types::Type;
 use meridian_proto::packed::Packed;
 
 use super::calls::pair;
+use super::keys::Use;
 use super::value::{Typed, joined};
 use super::{Lowering, Result, Value};
 
@@ -83,6 +84,7 @@ impl Lowering<'_> {
             Node::Not(value) => self.negation(value),
             Node::Test(value, test) => self.test(value, *test),
             Node::IsDistinct(sides) => self.is_distinct(sides, Operator::IsDistinctFrom),
+            Node::Between { parts, is_symmetric } => self.between(parts, *is_symmetric),
             Node::In(all) => self.values(all).and_then(|values| self.is_among(values, &all[0].of, false)),
             Node::Quantified { call, is_all } => self.quantified(call, *is_all),
             Node::Case(case) => self.case(case).and_then(|value| self.bound_nesting(value)),
@@ -98,6 +100,9 @@ impl Lowering<'_> {
             Node::Field(record, position) => self.value(record).and_then(|record| self.field(record, *position)),
             Node::Subscript(parts) => self.subscript(parts.as_slice()),
             Node::Slice(parts) => self.subscript(parts.as_slice()),
+            Node::Subquery(Sublink::Value, query) if query.may_vary && matches!(expr.of, Type::Record(_)) => {
+                self.row_subquery(query)
+            }
             Node::Subquery(sublink, query) => self.sublink(sublink, query),
             Node::Grouping(keys) => self.grouping(keys),
             _ => self.value(expr),
@@ -125,6 +130,16 @@ impl Lowering<'_> {
     fn is_distinct(&mut self, sides: &[tree::Expr; 2], op: Operator) -> Result<Value> {
         let [left, right] = pair(self.values(sides)?)?;
         self.compare(op, left, right, &sides[0].of)
+    }
+
+    fn between(&mut self, parts: &[tree::Expr; 3], is_symmetric: bool) -> Result<Value> {
+        let values = self.values(parts)?;
+        let keys = self.keys(values, &parts[0].of, Use::Order)?;
+        self.once_each(keys, &|position| position == 0 || is_symmetric, &mut |_, keys| {
+            let key = |position: usize| keys[position].expr.clone();
+            let within = |low, high| key(0).gt_eq(key(low)).and(key(0).lt_eq(key(high)));
+            Ok(Value::flag(if is_symmetric { within(1, 2).or(within(2, 1)) } else { within(1, 2) }))
+        })
     }
 
     fn test(&mut self, tested: &tree::Expr, test: Test) -> Result<Value> {

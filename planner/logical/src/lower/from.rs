@@ -111,7 +111,7 @@ impl Lowering<'_> {
             columns.extend(marked.columns);
         }
         self.frame().relations.insert(index, columns);
-        Ok(plan)
+        self.fenced(plan, query, index, conditions)
     }
 
     fn rows_of(&mut self, source: &Source, relation: &Relation, conditions: &[&tree::Expr]) -> Result<Rows> {

@@ -29,8 +29,9 @@ impl Lowering<'_> {
         let relation = &query.relations[index];
         let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
         let pulled = pulled_columns(&plan, query, index);
+        let is_pulled = !pulled.is_empty() && !self.names_outer_columns(&plan);
         let list = match plan {
-            LogicalPlan::Projection(list) if !pulled.is_empty() => list,
+            LogicalPlan::Projection(list) if is_pulled => list,
             plan => return self.with_alias(plan, &relation.alias),
         };
         let mut operands: Vec<&Column> = pulled.iter().flat_map(|at| list.expr[*at].column_refs()).collect();
@@ -83,7 +84,6 @@ fn pulled_columns(plan: &LogicalPlan, query: &Query, index: usize) -> Vec<usize>
     if pulled.is_empty()
         || !matches!(*list.input, TableScan(_) | Filter(_) | Join(_) | SubqueryAlias(_))
         || is_dimension(query, index)
-        || !plan.all_out_ref_exprs().is_empty()
     {
         return Vec::new();
     }

@@ -7,7 +7,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Distinct, Order, Query};
+use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Type;
 
 use super::ctes::with_ctes;
@@ -15,6 +15,7 @@ use super::from::after_from;
 use super::keys::Use;
 use super::limits::sorted;
 use super::sets::has_set;
+use super::subqueries::is_correlated;
 use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;
@@ -55,6 +56,8 @@ impl Lowering<'_> {
         if let Some(groups) = &query.groups {
             Rows { plan, columns: keys } = self.group(plan, query, groups)?;
         }
+        // The columns that a subquery names differ above the groups.
+        self.frame().row_subquery = None;
         plan = self.windows(plan, query)?;
         if let Some(qualify) = &query.qualify {
             plan = filtered(plan, self.value(qualify)?.expr)?;
@@ -89,9 +92,10 @@ impl Lowering<'_> {
         keys: &[Value],
         keeps_keys: bool,
     ) -> Result<(Rows, Vec<SortExpr>)> {
+        let is_postponed = postponed(query) || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
             Some(Distinct::On(on)) if has_late_sets(query, on) => self.distinct_first(plan, query, keys, on)?,
-            _ if postponed(query) => self.keys_first(plan, query, keys)?,
+            _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
         plan = self.limit(plan, query, &order)?;
@@ -110,6 +114,27 @@ impl Lowering<'_> {
         let mut rows = self.project(plan, items)?;
         let kept = rows.columns.split_off(query.names.len());
         Ok((rows, kept.into_iter().zip(order).map(|(key, sort)| sort.with_expr(key.expr)).collect()))
+    }
+
+    /// Whether a partial function of the select list must wait for ORDER BY and LIMIT. PostgreSQL finds such rows by an
+    /// index, and never sees the others. Lists with subqueries are left to `rules/decorrelate/early_limits.rs`.
+    fn may_fail_beyond_limit(&mut self, query: &Query) -> Result<bool> {
+        let is_top_n = query.limit.is_some() && !query.order.is_empty() && query.distinct.is_none();
+        let has_subquery = |target: &tree::Expr| target.any(&mut |part, _| matches!(part.node, Node::Subquery(..)));
+        if !is_top_n
+            || query.groups.is_some()
+            || !query.sets.is_empty()
+            || query.targets.iter().any(has_subquery)
+            || is_correlated(query)
+        {
+            return Ok(false);
+        }
+        for (position, target) in query.targets.iter().enumerate() {
+            if query.order.iter().all(|order| order.by != position) && is_partial(&self.value(target)?.expr) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Computes the values that have subqueries, and sorts again: a subquery becomes a join, which keeps no order.

@@ -6,8 +6,8 @@ use arrow::datatypes::DataType;
 use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Subquery, lit};
-use meridian_planner_binder::registry::{Comparison, Implementation};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Subquery, lit};
+use meridian_planner_binder::registry::{Comparison, Implementation, Volatility};
 use meridian_planner_binder::tree::{self, Call, Node, Query, Sublink};
 use meridian_planner_binder::types::Type;
 
@@ -15,13 +15,17 @@ use super::aggregates::{Clauses, Sink};
 use super::calls::pair;
 use super::keys::{Use, compare_fields, operator_of};
 use super::value::Typed;
-use super::{Lowering, Result, Rows, Value};
+use super::{Frame, Lowering, Result, Rows, Value};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
+use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
 
 impl Lowering<'_> {
     pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
+        if *sublink == Sublink::Value && is_wrapper(query) {
+            return self.in_frame(Frame::default(), |lowering| lowering.value(&query.targets[0]));
+        }
         self.has_subqueries = true;
         match sublink {
             Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
@@ -31,6 +35,10 @@ impl Lowering<'_> {
                 if rows.columns.is_empty() {
                     // DataFusion cannot join a subquery without columns.
                     rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
+                }
+                if has_partial(&rows.plan) && !is_correlated(query) {
+                    // No later row may fail or have side effects.
+                    rows.plan = LogicalPlanBuilder::from(rows.plan).limit(0, Some(1))?.build()?;
                 }
                 Ok(Value::flag(Expr::Exists(Exists::new(subquery(rows.plan), false))))
             }
@@ -47,6 +55,16 @@ impl Lowering<'_> {
                 self.quantified_query(values, *comparison, *is_all, query)
             }
         }
+    }
+
+    /// All fields must come from one run. Equal plans become one join, but each lowering makes up new names.
+    pub(super) fn row_subquery(&mut self, query: &Arc<Query>) -> Result<Value> {
+        let value = match self.frame().row_subquery.take() {
+            Some((known, depth, value)) if Arc::ptr_eq(&known, query) && depth == self.depth => value,
+            _ => self.sublink(&Sublink::Value, query)?,
+        };
+        self.frame().row_subquery = Some((Arc::clone(query), self.depth, value.clone()));
+        Ok(value)
     }
 
     fn quantified_query(
@@ -120,6 +138,21 @@ impl Lowering<'_> {
         };
         Ok(Value::flag(quantified(value.expr, comparison, is_all, array.expr)))
     }
+}
+
+pub(super) fn is_correlated(query: &Query) -> bool {
+    query.any(&mut |part, depth| part.level().is_some_and(|up| up > depth))
+}
+
+/// Whether a query only computes a value from further subqueries, and so needs no join of its own.
+fn is_wrapper(query: &Query) -> bool {
+    query.volatility == Volatility::Immutable
+        && query.relations.is_empty()
+        && query.ctes.is_empty()
+        && query.groups.is_none()
+        && query.windows.is_empty()
+        && query.expressions().len() == 1
+        && query.any(&mut |part, _| matches!(part.node, Node::Subquery(..)))
 }
 
 /// The query of EXISTS without its computed columns; `None` if it has none, or they may change its number of rows.

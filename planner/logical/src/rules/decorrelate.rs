@@ -16,6 +16,7 @@ mod plain;
 mod push;
 mod results;
 mod branches;
+mod wide_lists;
 
 use std::sync::Arc;
 
@@ -28,8 +29,10 @@ use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conj
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, lit, when};
 use datafusion::optimizer::{AnalyzerRule, ApplyOrder, OptimizerConfig, OptimizerRule};
 use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_planner_base::supervision::checkpoint;
 
 pub(crate) use self::as_of::{AsOfJoin, filter_outer_rows};
+pub(crate) use self::branches::has_guarded_operand;
 use self::branches::{BranchPlanner, has_conditional_subquery};
 use self::early_filters::{filter_early, has_partial_subquery, has_volatile_subquery};
 use self::early_limits::limit_early;
@@ -38,8 +41,11 @@ use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
 use self::results::Results;
-pub(crate) use self::scope::has_subquery;
-use self::scope::{OuterColumn, as_outer, outer_columns, subquery_of};
+use self::scope::{
+    CHAINED_SUBQUERIES_MAX, OuterColumn, as_outer, has_many_subqueries, has_varying_copies, outer_columns, subquery_of,
+};
+pub(crate) use self::scope::{has_deep_subquery, has_subquery};
+use self::wide_lists::join_in_groups;
 use super::effects::is_volatile;
 use super::partial_functions::{has_partial, is_partial};
 
@@ -111,6 +117,7 @@ struct Walk {
 
 impl Walk {
     fn plan(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        checkpoint();
         let plan = self.node(plan)?;
         // A subquery that is left to DataFusion may read a view whose own subqueries are not plain.
         let plan = plan.map_nested(|subquery| self.plan(subquery).map(Transformed::yes))?;
@@ -130,6 +137,7 @@ impl Walk {
         })?;
         match plan {
             plan if !has_any => Ok(plan),
+            plan if let Some(grouped) = self.in_groups(&plan)? => Ok(grouped),
             LogicalPlan::Filter(filter)
                 if split_conjunction(&filter.predicate).into_iter().any(has_conditional_subquery) =>
             {
@@ -146,12 +154,26 @@ impl Walk {
                 self.branches(plan)
             }
             plan if is_nested => self.lift(plan, |expr| operand_of(expr).is_some_and(has_subquery)),
+            LogicalPlan::Filter(_) | LogicalPlan::Projection(_) if has_varying_copies(&plan)? => {
+                self.lift(subqueries_last(plan)?, |_| false)
+            }
             LogicalPlan::Filter(filter) => self.filter(filter),
             LogicalPlan::Projection(projection) => self.projection(projection),
             LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) | LogicalPlan::Window(_) | LogicalPlan::Distinct(_) => {
                 self.lift(plan, |_| false)
             }
             plan => Ok(plan),
+        }
+    }
+
+    /// The plan for an operator with very many subqueries; `None` for any other.
+    fn in_groups(&self, plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+        match plan {
+            _ if !has_many_subqueries(plan)? => Ok(None),
+            LogicalPlan::Filter(_) | LogicalPlan::Projection(_) => {
+                join_in_groups(&subqueries_last(plan.clone())?, &self.names)
+            }
+            _ => Ok(None),
         }
     }
 
@@ -184,8 +206,15 @@ impl Walk {
             if subquery_of(&expr).is_none() || goes_inside(&expr) {
                 return Ok(Transformed::no(expr));
             }
-            let name = self.names.next("value");
-            lifted.push(expr.alias(&name));
+            let known = lifted.iter().find_map(|item| match item {
+                Expr::Alias(alias) if *alias.expr == expr => Some(alias.name.clone()),
+                _ => None,
+            });
+            let name = known.unwrap_or_else(|| {
+                let name = self.names.next("value");
+                lifted.push(expr.alias(&name));
+                name
+            });
             Ok(Transformed::new(Expr::Column(Column::new_unqualified(name)), true, TreeNodeRecursion::Jump))
         });
         taken.data()
@@ -390,6 +419,18 @@ fn with_exprs(plan: LogicalPlan, change: &mut dyn FnMut(Expr) -> Result<Expr>) -
         }
         plan => plan.map_exprs(|expr| change(expr).map(Transformed::yes)).data(),
     }
+}
+
+/// Splits a filter, so that its subqueries run only for the rows that pass its plain terms and its first semi joins.
+fn subqueries_last(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::Filter(filter) = plan else { return Ok(plan) };
+    let (mut late, mut early) = (Vec::new(), Vec::new());
+    for term in split_conjunction_owned(filter.predicate) {
+        let is_semi_join = subquery_of(&term).is_some() && !matches!(term, Expr::ScalarSubquery(_));
+        let is_guard = is_semi_join && late.is_empty() && early.len() < CHAINED_SUBQUERIES_MAX / 2;
+        if is_guard || !has_subquery(&term) { early.push(term) } else { late.push(term) }
+    }
+    filtered(filtered(Arc::unwrap_or_clone(filter.input), early)?, late)
 }
 
 /// Removes the mark of LATERAL from a subquery that names no outer column. DataFusion would leave it in the plan.

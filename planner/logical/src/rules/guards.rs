@@ -15,7 +15,8 @@
 //! ```
 //!
 //! Conditions of one filter come from several places of a query. Those that cannot fail are moved to the front. There
-//! they stay outside of any CASE, so that bounds on columns are recognized.
+//! they stay outside of any CASE, so that bounds on columns are recognized. A NULL excludes a row as false
+//! does, so the guards between the conditions of a filter or a join test for IS TRUE.
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
@@ -32,6 +33,29 @@ use crate::functions::closure::terms_of;
 use crate::functions::is_total;
 use crate::functions::spread::{is_spread, spread};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Junction {
+    And,
+    Or,
+    /// An AND whose reader takes NULL for false.
+    Conditions,
+}
+
+impl Junction {
+    fn operator(self) -> Operator {
+        if self == Self::Or { Operator::Or } else { Operator::And }
+    }
+
+    /// The test whether the operands after this one are needed.
+    fn is_open_after(self, operand: Expr) -> Expr {
+        match self {
+            Self::And => operand.is_not_false(),
+            Self::Or => operand.is_not_true(),
+            Self::Conditions => operand.is_true(),
+        }
+    }
+}
+
 /// Guards the conditions of a plan, and marks long constants that would be copied for many rows.
 pub(crate) fn guard_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     plan.transform_down_nested(|plan| guard_node(plan).map(Transformed::yes)).data()
@@ -45,6 +69,17 @@ fn guard_node(plan: LogicalPlan) -> Result<LogicalPlan> {
             Ok(LogicalPlan::TableScan(scan))
         }
         LogicalPlan::Filter(filter) => guard_filter(filter).map(LogicalPlan::Filter),
+        LogicalPlan::Join(mut join) if !join.null_aware => {
+            let schema = merge_schema(&[&join.left, &join.right]);
+            for key in join.on.iter_mut().flat_map(|(left, right)| [left, right]) {
+                *key = guard(std::mem::take(key), &schema)?.data;
+            }
+            if let Some(condition) = join.filter.take() {
+                let terms = operands(condition, Operator::And).into_iter().map(|term| guard(term, &schema).data());
+                join.filter = Some(chain(terms.collect::<Result<_>>()?, Junction::Conditions, &schema));
+            }
+            Ok(LogicalPlan::Join(join))
+        }
         plan => {
             let schema = merge_schema(&plan.inputs());
             let names = NamePreserver::new(&plan);
@@ -71,10 +106,10 @@ fn guard_filter(mut filter: Filter) -> Result<Filter> {
     let safe =
         Some(guarded(safe)?).filter(|safe| !safe.is_empty()).map(|safe| long_chains::joined(safe, Operator::And));
     let risky = Some(guarded(risky)?).filter(|risky| !risky.is_empty());
-    let risky = risky.map(|risky| chain(risky, Operator::And, &schema));
+    let risky = risky.map(|risky| chain(risky, Junction::Conditions, &schema));
     filter.predicate = match (safe, risky) {
         // Safe conditions stay outside of the CASE, where bounds on columns are recognized.
-        (Some(safe), Some(risky)) => twice_guarded(safe, risky, Operator::And),
+        (Some(safe), Some(risky)) => twice_guarded(safe, risky, Junction::Conditions),
         (Some(condition), None) | (None, Some(condition)) => condition,
         (None, None) => lit(true),
     };
@@ -109,7 +144,8 @@ pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
         }
         Expr::BinaryExpr(BinaryExpr { op: op @ (Operator::And | Operator::Or), .. }) => {
             let guarded = operands(expr, op).into_iter().map(|operand| guard(operand, schema).data());
-            let expr = chain(guarded.collect::<Result<_>>()?, op, schema);
+            let junction = if op == Operator::And { Junction::And } else { Junction::Or };
+            let expr = chain(guarded.collect::<Result<_>>()?, junction, schema);
             Ok(Transformed::new(expr, true, TreeNodeRecursion::Jump))
         }
         expr => Ok(Transformed::no(expr)),
@@ -118,11 +154,11 @@ pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
 
 /// Joins operands to one condition again, beginning with the last. Each operand that may fail is guarded by those
 /// before it.
-fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
+fn chain(operands: Vec<Expr>, junction: Junction, schema: &DFSchema) -> Expr {
     if operands.iter().filter(|operand| may_fail(operand, schema)).count() > NESTED_GUARDS_MAX
         && operands.iter().all(|operand| terms_of(operand) <= SHORT_SIZE && !operand.is_volatile())
     {
-        return flat_chain(operands, op);
+        return flat_chain(operands, junction);
     }
     let mut guarded: Option<Expr> = None;
     let mut run: Vec<Expr> = Vec::new();
@@ -132,54 +168,56 @@ fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
         if is_risky {
             // The operands after one that may fail are guarded by it, too.
             let rest = guarded.take();
-            guarded = Some(guarded_by(joined(std::mem::take(&mut run), op), rest, op));
+            guarded = Some(guarded_by(joined(std::mem::take(&mut run), junction), rest, junction));
         }
     }
     if run.is_empty() {
-        guarded.unwrap_or_else(|| lit(op == Operator::And))
+        guarded.unwrap_or_else(|| lit(junction != Junction::Or))
     } else {
-        guarded_by(joined(run, op), guarded, op)
+        guarded_by(joined(run, junction), guarded, junction)
     }
 }
 
 /// One CASE with a branch for each operand. A row that takes none has passed all operands without an error.
-fn flat_chain(operands: Vec<Expr>, op: Operator) -> Expr {
-    let closes = op == Operator::Or;
-    let test = if closes { Expr::is_true } else { Expr::is_false };
-    let decided = operands.clone().into_iter().map(|operand| (test(operand), Some(closes)));
-    let unknown = operands.into_iter().map(|operand| (operand.is_null(), None));
+fn flat_chain(operands: Vec<Expr>, junction: Junction) -> Expr {
+    let closes = junction == Junction::Or;
+    let decided = operands.clone().into_iter().map(|operand| (!junction.is_open_after(operand), Some(closes)));
+    let unknown =
+        operands.into_iter().filter(|_| junction != Junction::Conditions).map(|operand| (operand.is_null(), None));
     let branches =
         decided.chain(unknown).map(|(when, then)| (Box::new(when), Box::new(lit(ScalarValue::Boolean(then)))));
     Expr::Case(Case::new(None, branches.collect(), Some(Box::new(lit(!closes)))))
 }
 
 /// Joins operands, which are in reverse order, to one condition.
-fn joined(reversed: Vec<Expr>, op: Operator) -> Expr {
-    long_chains::joined(reversed.into_iter().rev().collect(), op)
+fn joined(reversed: Vec<Expr>, junction: Junction) -> Expr {
+    long_chains::joined(reversed.into_iter().rev().collect(), junction.operator())
 }
 
-fn guarded_by(left: Expr, right: Option<Expr>, op: Operator) -> Expr {
+fn guarded_by(left: Expr, right: Option<Expr>, junction: Junction) -> Expr {
     let Some(right) = right else { return left };
     if left.is_volatile() || terms_of(&left) > SHORT_SIZE.max(terms_of(&right)) {
-        once_guarded(left, right, op)
+        once_guarded(left, right, junction)
     } else {
-        twice_guarded(left, right, op)
+        twice_guarded(left, right, junction)
     }
 }
 
 /// Writes the left side twice: as an operand, and in the CASE that decides whether to evaluate the right side.
-fn twice_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
-    let is_and = op == Operator::And;
-    let is_open =
-        if is_and { Expr::IsNotFalse(Box::new(left.clone())) } else { Expr::IsNotTrue(Box::new(left.clone())) };
+fn twice_guarded(left: Expr, right: Expr, junction: Junction) -> Expr {
+    let is_and = junction != Junction::Or;
+    let is_open = junction.is_open_after(left.clone());
     let case = Case::new(None, vec![(Box::new(is_open), Box::new(right))], Some(Box::new(lit(!is_and))));
-    binary(left, op, Expr::Case(case))
+    binary(left, junction.operator(), Expr::Case(case))
 }
 
 /// Evaluates the left side only once. The right side is written twice.
-fn once_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
-    let closes = op == Operator::Or;
-    let unknown = binary(right.clone(), op, lit(ScalarValue::Boolean(None)));
+fn once_guarded(left: Expr, right: Expr, junction: Junction) -> Expr {
+    let closes = junction == Junction::Or;
+    let unknown = match junction {
+        Junction::Conditions => lit(false),
+        Junction::And | Junction::Or => binary(right.clone(), junction.operator(), lit(ScalarValue::Boolean(None))),
+    };
     let results = [(lit(closes), lit(closes)), (lit(!closes), right)];
     let results = results.map(|(is, result)| (Box::new(is), Box::new(result)));
     Expr::Case(Case::new(Some(Box::new(left)), results.into(), Some(Box::new(unknown))))
@@ -338,9 +376,6 @@ mod tests {
         let filter = (col("a") / col("b")).gt(lit(1)).and(col("b").not_eq(lit(0)));
         let plan = scan.unwrap().filter(filter).unwrap().build().unwrap();
         let guarded = guard_plan(plan).unwrap().display_indent().to_string();
-        assert!(
-            guarded.starts_with("Filter: t.b != Int32(0) AND CASE WHEN t.b != Int32(0) IS NOT FALSE THEN"),
-            "{guarded}"
-        );
+        assert!(guarded.starts_with("Filter: t.b != Int32(0) AND CASE WHEN t.b != Int32(0) IS TRUE THEN"), "{guarded}");
     }
 }

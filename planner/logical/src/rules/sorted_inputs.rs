@@ -15,7 +15,7 @@ use super::barrier::SecurityBarrier;
 use super::inherited_order::{BranchRows, KeyedRows, is_union};
 
 /// A limit that no input reaches.
-const ALL_ROWS: usize = i64::MAX as usize;
+pub(crate) const ALL_ROWS: usize = i64::MAX as usize;
 
 pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
     let is_ordered = match &plan {

@@ -327,13 +327,17 @@ fn operands(chain: &BinaryExpr) -> Vec<&Expr> {
     found
 }
 
-/// The `right` of `left AND CASE WHEN left IS NOT FALSE THEN right ELSE false END`, or else the right side as it is.
+/// The `right` of `left AND CASE WHEN left IS NOT FALSE THEN right ELSE false END`, also with IS TRUE.
+/// Any other right side is returned as it is.
 fn unguarded(binary: &BinaryExpr) -> &Expr {
     let decides = ScalarValue::from(*binary.op() == Operator::Or);
     let is_decided = |expr: &Expr| expr.downcast_ref::<Literal>().is_some_and(|of| *of.value() == decides);
     let is_guard = |when: &Expr| {
-        let when = when.downcast_ref::<BinaryExpr>().filter(|when| *when.op() == Operator::IsDistinctFrom);
-        when.is_some_and(|when| when.left() == binary.left() && is_decided(when.right()))
+        let Some(when) = when.downcast_ref::<BinaryExpr>().filter(|when| when.left() == binary.left()) else {
+            return false;
+        };
+        let test = if is_decided(when.right()) { Operator::IsDistinctFrom } else { Operator::IsNotDistinctFrom };
+        *when.op() == test && when.right().is::<Literal>()
     };
     let case = binary.right().downcast_ref::<CaseExpr>().filter(|case| case.else_expr().is_some_and(is_decided));
     match case.map(CaseExpr::when_then_expr) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{Column, Result};
+use datafusion::common::{Column, Result, internal_err};
 use datafusion::logical_expr::{BinaryExpr, Case, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit, when};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
@@ -15,11 +15,18 @@ use super::outer_rows::{Names, OuterRows};
 use super::results::Results;
 use super::scope::{has_subquery, outer_columns, subquery_of};
 use super::{operand_of, outer_rows_of, select};
+use crate::functions::closure::inlined_call;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::partial_functions::is_partial_node;
 
 pub(super) fn has_conditional_subquery(expr: &Expr) -> bool {
-    let has_branch = |part: &Expr| match part {
+    has_partial_subquery(expr) && expr.exists(|part| Ok(has_guarded_operand(part))).unwrap_or(false)
+        || expr.exists(|part| Ok(operand_of(part).is_some_and(Expr::is_volatile))).unwrap_or(false)
+}
+
+/// Whether the expression's own operator keeps some rows away from a subquery that may fail.
+pub(crate) fn has_guarded_operand(expr: &Expr) -> bool {
+    match expr {
         Expr::BinaryExpr(BinaryExpr { op: Operator::And | Operator::Or, right, .. }) => has_partial_subquery(right),
         Expr::Case(case) => {
             let parts = case.when_then_expr.iter().flat_map(|(when, then)| [when, then]).chain(&case.else_expr);
@@ -27,10 +34,11 @@ pub(super) fn has_conditional_subquery(expr: &Expr) -> bool {
             let is_repeated = |part: &Expr| matches!(case.when_then_expr[0].0.as_ref(), Expr::IsNotNull(tested) if tested.as_ref() == part);
             parts.skip(1).any(|part| has_partial_subquery(part) && (!is_repeated(part) || has_volatile_subquery(part)))
         }
+        Expr::ScalarFunction(call) if call.args.iter().skip(1).any(has_partial_subquery) => {
+            inlined_call(call, &lit(true)).is_some_and(|body| has_conditional_subquery(&body))
+        }
         _ => false,
-    };
-    has_partial_subquery(expr) && expr.exists(|part| Ok(has_branch(part))).unwrap_or(false)
-        || expr.exists(|part| Ok(operand_of(part).is_some_and(Expr::is_volatile))).unwrap_or(false)
+    }
 }
 
 pub(super) struct BranchPlanner<'a> {
@@ -63,6 +71,13 @@ impl<'a> BranchPlanner<'a> {
                 self.path.push(is_open(left.clone()));
                 Ok(Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(self.replace(*right)?))))
             }
+            Expr::ScalarFunction(mut call) if has_guarded_operand(&expr) => {
+                let shared = self.replace(std::mem::take(&mut call.args[0]))?;
+                let Some(body) = inlined_call(&call, &self.computed_once(shared)?) else {
+                    return internal_err!("a closure has no body");
+                };
+                self.replace(body)
+            }
             expr if subquery_of(&expr).is_some() => {
                 let expr = expr.map_children(|operand| self.repeatable(operand).map(Transformed::yes))?.data;
                 self.column_for(expr)
@@ -75,10 +90,11 @@ impl<'a> BranchPlanner<'a> {
 
     /// Like [`Self::replace`], for a value that the plan reads several times. A volatile one becomes a column.
     fn repeatable(&mut self, expr: Expr) -> Result<Expr> {
-        let mut expr = self.replace(expr)?;
-        if !expr.is_volatile() {
-            return Ok(expr);
-        }
+        let expr = self.replace(expr)?;
+        if expr.is_volatile() { self.computed_once(expr) } else { Ok(expr) }
+    }
+
+    fn computed_once(&mut self, mut expr: Expr) -> Result<Expr> {
         if let Some(guard) = self.guard() {
             expr = when(guard, expr).end()?;
         }

@@ -10,14 +10,14 @@ use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_binder::deeper;
 
-use super::scope::{has_subquery, outer_columns, subquery_of};
+use super::scope::{has_many_subqueries, has_subquery, outer_columns, subquery_of};
 use crate::rules::effects::is_volatile;
 use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
 
 pub(super) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
     let moved = plan.transform_up_nested(|node| {
         let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
-        if !has_partial(&filter.input) {
+        if !has_partial(&filter.input) && !filter.input.exists(has_many_subqueries)? {
             return Ok(Transformed::no(node));
         }
         let mut input = LogicalPlan::clone(&filter.input);
@@ -60,6 +60,7 @@ fn sink(term: &Expr, plan: &mut LogicalPlan) -> Result<bool> {
 fn needs_filter(term: &Expr, node: &LogicalPlan) -> Result<bool> {
     Ok(match node {
         LogicalPlan::Join(join) => has_partial(&join.right) && is_lateral(&join.right)?,
+        _ if has_many_subqueries(node)? => true,
         LogicalPlan::Projection(_) if term.contains_outer() => is_partial_node(node),
         _ => is_partial_node(node) && node.expressions().iter().any(has_partial_subquery),
     })

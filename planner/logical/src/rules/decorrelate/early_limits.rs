@@ -1,4 +1,4 @@
-//! Moves ORDER BY and LIMIT below a select list whose subqueries may fail, so that those run only for the first rows.
+//! Moves ORDER BY and LIMIT below a select list whose subqueries may fail or are many. Those then run for few rows.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use meridian_fragment::PlanWalk;
 
 use super::early_filters::has_partial_subquery;
 use super::nearest::below;
-use super::scope::has_subquery;
+use super::scope::{has_many_subqueries, has_subquery};
 
 pub(super) fn limit_early(plan: LogicalPlan) -> Result<LogicalPlan> {
     let moved = plan.transform_up_nested(|node| {
@@ -24,8 +24,9 @@ fn below_list(limit: &Limit) -> Result<Option<LogicalPlan>> {
         LogicalPlan::Sort(Sort { expr, input, fetch: None }) => (expr.as_slice(), input.as_ref()),
         other => (&[][..], other),
     };
+    let is_wide = has_many_subqueries(list)?;
     let LogicalPlan::Projection(list) = list else { return Ok(None) };
-    if !list.expr.iter().any(has_partial_subquery) || !limit.input.all_out_ref_exprs().is_empty() {
+    if !(is_wide || list.expr.iter().any(has_partial_subquery)) || !limit.input.all_out_ref_exprs().is_empty() {
         return Ok(None);
     }
     let items: Vec<Expr> = list.expr.iter().cloned().map(Expr::unalias).collect();

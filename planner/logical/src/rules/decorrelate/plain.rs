@@ -7,13 +7,17 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Filter, LogicalPlan, Operator, Projection};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
-use super::scope::{has_subquery, outer_columns, subquery_of};
+use super::scope::{has_deep_subquery, has_subquery, may_vary, outer_columns, subquery_of};
 use crate::rules::effects::is_volatile;
 use crate::rules::partial_functions::{is_partial_node, is_partial_on_own_rows};
 
 /// Whether an expression's own subquery can be left to DataFusion. True for expressions without a subquery.
 pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
     let Some(subquery) = subquery_of(expr) else { return Ok(true) };
+    // DataFusion runs the subquery of ANY or ALL twice.
+    if has_deep_subquery(expr) || matches!(expr, Expr::SetComparison(_)) && may_vary(&subquery.subquery) {
+        return Ok(false);
+    }
     if matches!(expr, Expr::InSubquery(_) | Expr::SetComparison(_)) && aggregates_twice(&subquery.subquery)? {
         return Ok(false);
     }

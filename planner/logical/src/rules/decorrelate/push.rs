@@ -182,6 +182,10 @@ impl<'a> Domain<'a> {
             LogicalPlan::Extension(extension) if let Some(node) = extension.node.as_any().downcast_ref() => {
                 self.gap_fill(node)
             }
+            _ if SecurityBarrier::of(plan).is_some() => {
+                let Pushed { plan, keys } = self.push(plan.inputs()[0])?;
+                Ok(Pushed { plan: SecurityBarrier::above(plan), keys })
+            }
             other => Err(unsupported(&other.display().to_string())),
         }
     }

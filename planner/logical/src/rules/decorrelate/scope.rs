@@ -6,12 +6,20 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema, ExprSchema, Result};
+use datafusion::common::{Column, DFSchema, DFSchemaRef, ExprSchema, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Cast, Expr, Join, LogicalPlan, Subquery};
 use meridian_fragment::{PlanWalk, TreeWalk};
+use meridian_planner_base::supervision::checkpoint;
+
+use crate::rules::effects::is_volatile;
+
+/// Most levels of subqueries that DataFusion may see. Its checks visit each level twice for each one around it.
+const SUBQUERY_LEVELS_MAX: usize = 4;
+/// Most subqueries of one operator that become a chain of joins. Only such a chain can run on the shards.
+pub(super) const CHAINED_SUBQUERIES_MAX: usize = 24;
 
 /// A column of the outer query, with the type that it was planned with.
 pub(super) type OuterColumn = (Column, FieldRef);
@@ -39,6 +47,50 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.exists(|expr| Ok(subquery_of(expr).is_some())).unwrap_or(false)
 }
 
+/// Whether subqueries nest too deep to be copied, or to be left to DataFusion.
+pub(crate) fn has_deep_subquery(expr: &Expr) -> bool {
+    fn search(expr: &Expr, levels: usize) -> Result<TreeNodeRecursion> {
+        expr.apply(|part| match subquery_of(part) {
+            None => Ok(TreeNodeRecursion::Continue),
+            Some(_) if levels == 0 => Ok(TreeNodeRecursion::Stop),
+            Some(inner) => inner.subquery.apply(|node| node.apply_exprs(|expr| search(expr, levels - 1))),
+        })
+    }
+    matches!(search(expr, SUBQUERY_LEVELS_MAX), Ok(TreeNodeRecursion::Stop))
+}
+
+/// Whether two runs of a subquery may pick different rows.
+pub(super) fn may_vary(subquery: &LogicalPlan) -> bool {
+    is_volatile(subquery) || subquery.exists(|node| Ok(matches!(node, LogicalPlan::Limit(_)))).unwrap_or(true)
+}
+
+/// Whether an operator has copies of a scalar subquery that could disagree, as in COALESCE or a comparison of rows.
+pub(super) fn has_varying_copies(operator: &LogicalPlan) -> Result<bool> {
+    let mut seen = Vec::new();
+    let search = operator.apply_exprs(|expr| {
+        expr.apply(|part| {
+            match part {
+                Expr::ScalarSubquery(scalar) if seen.contains(scalar) => return Ok(TreeNodeRecursion::Stop),
+                Expr::ScalarSubquery(scalar) if may_vary(&scalar.subquery) => seen.push(scalar.clone()),
+                _ => {}
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    Ok(search == TreeNodeRecursion::Stop)
+}
+
+pub(super) fn has_many_subqueries(operator: &LogicalPlan) -> Result<bool> {
+    let mut count = 0;
+    operator.apply_exprs(|expr| {
+        expr.apply(|part| {
+            count += usize::from(subquery_of(part).is_some());
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    Ok(count > CHAINED_SUBQUERIES_MAX)
+}
+
 /// Rewrites an expression for use within a subquery: the columns of `schema` become outer columns.
 pub(super) fn as_outer(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let outer = expr.transform_up(|expr| match expr {
@@ -54,37 +106,39 @@ pub(super) fn as_outer(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 #[derive(Default)]
 struct Finder {
     /// Columns of the queries between the plan and the current subquery.
-    scopes: Vec<DFSchema>,
+    scopes: Vec<DFSchemaRef>,
     found: Vec<OuterColumn>,
 }
 
 impl Finder {
     fn plan(&mut self, plan: &LogicalPlan) -> Result<()> {
-        let schema = merge_schema(&plan.inputs());
-        plan.apply_exprs(|expr| expr.apply(|expr| self.expr(expr, &schema)))?;
+        checkpoint();
+        let inputs = plan.inputs();
+        plan.apply_exprs(|expr| expr.apply(|expr| self.expr(expr, &inputs)))?;
         if let LogicalPlan::Join(join) = plan {
             self.plan(&join.left)?;
-            return self.within(join.left.schema(), &join.right);
+            return self.within(&[&join.left], &join.right);
         }
-        plan.inputs().into_iter().try_for_each(|input| self.plan(input))
+        inputs.into_iter().try_for_each(|input| self.plan(input))
     }
 
-    fn within(&mut self, scope: &DFSchema, plan: &LogicalPlan) -> Result<()> {
-        self.scopes.push(scope.clone());
+    fn within(&mut self, scopes: &[&LogicalPlan], plan: &LogicalPlan) -> Result<()> {
+        let depth = self.scopes.len();
+        self.scopes.extend(scopes.iter().map(|scope| Arc::clone(scope.schema())));
         let result = self.plan(plan);
-        self.scopes.pop();
+        self.scopes.truncate(depth);
         result
     }
 
-    fn expr(&mut self, expr: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
+    fn expr(&mut self, expr: &Expr, inputs: &[&LogicalPlan]) -> Result<TreeNodeRecursion> {
         if let Expr::OuterReferenceColumn(field, column) = expr
-            && !self.scopes.iter().any(|scope| scope.has_column(column))
+            && !self.scopes.iter().rev().any(|scope| scope.has_column(column))
             && !self.found.iter().any(|(known, _)| known == column)
         {
             self.found.push((column.clone(), Arc::clone(field)));
         }
         if let Some(subquery) = subquery_of(expr) {
-            self.within(schema, &subquery.subquery)?;
+            self.within(inputs, &subquery.subquery)?;
         }
         Ok(TreeNodeRecursion::Continue)
     }
@@ -141,8 +195,12 @@ impl<'a> Replacer<'a> {
     }
 
     fn inner(&mut self, subquery: Subquery) -> Result<Subquery> {
-        let plan = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
-        let columns = outer_columns(&plan)?;
+        let mut plan = Arc::unwrap_or_clone(subquery.subquery);
+        let mut columns = outer_columns(&plan)?;
+        if columns.iter().any(|(column, _)| (self.replace)(column).is_some()) {
+            plan = self.plan(plan)?;
+            columns = outer_columns(&plan)?;
+        }
         let outer_ref_columns = columns.into_iter().map(|(column, field)| Expr::OuterReferenceColumn(field, column));
         Ok(Subquery { outer_ref_columns: outer_ref_columns.collect(), subquery: Arc::new(plan), spans: subquery.spans })
     }

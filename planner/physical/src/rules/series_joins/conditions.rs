@@ -130,13 +130,13 @@ fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
     }
 }
 
-/// Whether a guard has the form `x IS NOT FALSE`, for an `x` that is true where the terms are.
+/// Whether a guard has the form `x IS TRUE`, for an `x` that is true where the terms are.
 fn follows(guard: &Expression, terms: &[&Expression]) -> bool {
     let Some(guard) = guard.downcast_ref::<BinaryExpr>() else { return false };
     let mut parts = Vec::new();
     add_terms(guard.left(), &mut parts);
-    *guard.op() == Operator::IsDistinctFrom
-        && is(guard.right(), Some(false))
+    *guard.op() == Operator::IsNotDistinctFrom
+        && is(guard.right(), Some(true))
         && parts.iter().all(|part| terms.contains(part))
 }
 

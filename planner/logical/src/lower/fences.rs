@@ -1,0 +1,68 @@
+//! PostgreSQL moves no condition into a CTE with several uses, a subquery with OFFSET, or EXCEPT. Queries use these to
+//! keep a division or a cast away from the rows that a join removes. Conditions that cannot fail still move in here.
+
+use datafusion::logical_expr::{LogicalPlan, Operator};
+use meridian_fragment::TreeWalk;
+use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::tree::{self, Node, Query, SetKind, Source};
+
+use super::ctes::CteRows;
+use super::value::joined;
+use super::{Lowering, Result, filtered};
+use crate::rules::barrier::SecurityBarrier;
+use crate::rules::decorrelate::has_subquery;
+use crate::rules::partial_functions::is_partial;
+
+impl Lowering<'_> {
+    /// The plan of a relation, behind a barrier if it needs one. `conditions` hold for all rows that the query keeps.
+    pub(super) fn fenced(
+        &mut self,
+        plan: LogicalPlan,
+        query: &Query,
+        index: usize,
+        conditions: &[&tree::Expr],
+    ) -> Result<LogicalPlan> {
+        let is_join = |node: &LogicalPlan| {
+            Ok(matches!(node, LogicalPlan::Join(_)) || node.expressions().iter().any(has_subquery))
+        };
+        if conditions.is_empty()
+            || !self.is_fence(&query.relations[index].source)
+            || !plan.exists(is_join)?
+            || self.names_outer_columns(&plan)
+        {
+            return Ok(plan);
+        }
+        let mut is_foreign = |part: &tree::Expr, _| match part.node {
+            Node::Column(column) => column.up > 0 || column.relation != index,
+            _ => matches!(part.node, Node::Subquery(..) | Node::Aggregate { .. }),
+        };
+        let own =
+            conditions.iter().filter(|term| term.volatility() < Volatility::Volatile && !term.any(&mut is_foreign));
+        let (partial, total): (Vec<_>, Vec<_>) =
+            self.values(own.copied())?.into_iter().map(|term| term.expr).partition(is_partial);
+        Ok(if partial.is_empty() {
+            plan
+        } else {
+            SecurityBarrier::above(filtered(plan, joined(total, Operator::And))?)
+        })
+    }
+
+    fn is_fence(&self, source: &Source) -> bool {
+        match source {
+            Source::Query(query) | Source::View { query, .. } => has_fence(query),
+            Source::Cte { up, index } => match self.frames[self.frames.len() - 1 - up].ctes.get(*index) {
+                Some(CteRows::Copied { cte, .. }) => {
+                    cte.is_materialized.unwrap_or(cte.uses > 1) || has_fence(&cte.query)
+                }
+                _ => false,
+            },
+            Source::Part { query, .. } => query.is_some(),
+            _ => false,
+        }
+    }
+}
+
+fn has_fence(query: &Query) -> bool {
+    let mut sources = query.relations.iter().map(|relation| &relation.source);
+    query.offset.is_some() || sources.any(|source| matches!(source, Source::Set(set) if set.kind == SetKind::Except))
+}
