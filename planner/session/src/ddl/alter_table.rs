@@ -13,6 +13,7 @@ use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind,
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
+use meridian_proto::object::ObjectKind;
 use meridian_proto::sqlstate::{
     DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, WRONG_OBJECT_TYPE,
 };
@@ -81,7 +82,7 @@ impl DdlExecutor<'_> {
             [TableAction::RenameTable { to, .. }] => ObjectChange::Rename(to.clone()),
             [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
-            [TableAction::SetDefault { .. }, ..] if object.view_options().is_some() => {
+            [TableAction::SetDefault { .. }, ..] if matches!(object.kind, ObjectKind::View(_)) => {
                 return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
             }
             _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),

@@ -34,7 +34,8 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let table = catalog.target(&create.table).map_err(|error| {
-            let is_view = catalog.object(&create.table).is_some_and(|object| object.view_options().is_some());
+            let is_view =
+                catalog.object(&create.table).is_some_and(|object| matches!(object.kind, ObjectKind::View(_)));
             if is_view && !create.trigger.is_for_rows {
                 SqlError::unsupported("triggers on views are not supported")
             } else {

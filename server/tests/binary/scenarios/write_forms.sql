@@ -54,3 +54,8 @@ ROLLBACK;
 RESET ROLE;
 DROP OWNED BY blind_writer;
 DROP ROLE blind_writer;
+
+--! ALTER TABLE partly ALTER id SET DEFAULT 1;
+--> error 0A000
+--! CREATE TRIGGER note AFTER DELETE ON partly EXECUTE FUNCTION note();
+--> error 0A000
