@@ -340,7 +340,7 @@ async fn chunks_are_named_in_every_form_and_mistakes_have_postgresqls_errors() {
             "P0001",
             "call compress_chunk instead of recompress_chunk".to_owned(),
         ),
-        (format!("CALL compress_chunk('{chunk}')"), "42809", "compress_chunk is not a procedure".to_owned()),
+        (format!("CALL compress_chunk('{chunk}')"), "42809", "compress_chunk(unknown) is not a procedure".to_owned()),
         ("SELECT show_chunks('nowhere')".to_owned(), "42P01", "relation \"nowhere\" does not exist".to_owned()),
     ] {
         assert_eq!(sql.fail(&statement).await, (state.to_owned(), message), "{statement}");
