@@ -59,10 +59,11 @@ fn nested(levels: usize, inner: &str, around: impl Fn(&str) -> String) -> String
 #[ignore = "second suite: a long run"]
 async fn windows_hold_no_more_than_the_budget() {
     let small = Small::start().await;
+    // Without OFFSET, the texts would be computed after the window.
     let over = |window: &str, rows: usize| {
         format!(
             "SELECT max(w + g + length(t)) FROM (SELECT {window} w, g, t FROM (SELECT g, lpad(g::text, 100) t \
-                 FROM generate_series(1, {rows}) g) x) y"
+                 FROM generate_series(1, {rows}) g OFFSET 0) x) y"
         )
     };
     small.check(&over("count(*) OVER ()", 1_000_000), "53200").await;
