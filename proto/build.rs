@@ -16,6 +16,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".meridian.v1.WriteRequest.rows")
         .bytes(".meridian.v1.ScanResponse.batch")
+        .bytes(".meridian.v1.SoughtKeys.values")
+        .bytes(".meridian.v1.KeyMatches.rows")
         .bytes(".meridian.v1.ReplicaAppend.records")
         .bytes(".meridian.v1.SegmentPart.contents")
         .btree_map(".meridian.v1.Alterations")

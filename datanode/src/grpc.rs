@@ -92,6 +92,13 @@ impl DataNodeService for Service {
         Ok(Response::new(self.0.lock(call).await?))
     }
 
+    async fn lock_many(
+        &self,
+        request: Request<wire::LockManyRequest>,
+    ) -> Result<Response<wire::LockManyResponse>, Status> {
+        Ok(Response::new(self.0.lock_many(request.into_inner()).await))
+    }
+
     async fn unlock(&self, request: Request<wire::UnlockRequest>) -> Result<Response<wire::UnlockResponse>, Status> {
         let request = request.into_inner();
         check_wire_version(request.wire_version)?;
@@ -168,6 +175,10 @@ impl LocalDataNode for Service {
 
     async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal> {
         self.0.lock(LockCall::try_from(request)?).await
+    }
+
+    async fn lock_many(&self, request: wire::LockManyRequest) -> wire::LockManyResponse {
+        self.0.lock_many(request).await
     }
 
     fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal> {

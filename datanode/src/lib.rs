@@ -11,7 +11,8 @@
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
 //! Before an orderly stop, the `handover` gives the chunks to their backups.
-//! Shards learn of the tables' keys from `indexes`.
+//! Shards learn of the tables' keys from `indexes`. They check keys in a write (`key_checks`) or after a request for
+//! locks (`key_searches`).
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
 //!
@@ -45,11 +46,13 @@ mod seal;
 mod maintenance;
 mod pending_rows;
 mod usage;
+mod key_checks;
 mod service;
 mod outcomes;
 mod endable;
 mod reads;
 mod changes;
+mod key_searches;
 mod lock_calls;
 mod invalidations;
 mod tiering;

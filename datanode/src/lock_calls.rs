@@ -4,12 +4,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_engine::{Shard, Write};
 use meridian_proto::{Refusal, TransactionId, wire};
 use tokio::time::Instant;
 
 use crate::bridge::Lane;
-use crate::locks::{Locked, Releasing, Wanted};
+use crate::key_searches::FOUND_BYTES_MAX;
+use crate::locks::{Locked, Releasing, Wanted, lost_locks};
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, LockCall};
 use crate::service::Inner;
@@ -23,8 +25,39 @@ const ROWS_WAIT: Duration = Duration::from_secs(10);
 
 impl Inner {
     pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+        self.lock_and_search(call, FOUND_BYTES_MAX).await
+    }
+
+    pub(crate) async fn lock_many(&self, request: wire::LockManyRequest) -> wire::LockManyResponse {
+        let bytes_max = FOUND_BYTES_MAX / request.locks.len().max(1);
+        let each = request
+            .locks
+            .into_iter()
+            .map(|lock| async move { self.lock_and_search(lock.try_into()?, bytes_max).await });
+        wire::LockManyResponse { responses: join_all(each).await.into_iter().map(Result::unwrap_or_default).collect() }
+    }
+
+    async fn lock_and_search(&self, mut call: LockCall, bytes_max: usize) -> Result<wire::LockResponse, Refusal> {
+        let (transaction, search) = (call.transaction, call.search.take());
+        if let Some(round) = call.round.filter(|_| call.revokes) {
+            self.locks.revoke(call.chunk.chunk, transaction, round);
+            self.turns.give_up(call.turn);
+            return Ok(wire::LockResponse::default());
+        }
+        let local = self.local_chunk(call.version, call.chunk).await?;
+        let mut response = match &search {
+            Some(search) if search.is_snapshot_read => wire::LockResponse { is_locked: true, ..Default::default() },
+            _ => self.lock_keeping_turn(&local, call).await?,
+        };
+        if let Some(search) = search.filter(|_| response.is_locked) {
+            response.found = Some(Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?);
+        }
+        Ok(response)
+    }
+
+    async fn lock_keeping_turn(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Refusal> {
         let turn = call.turn;
-        let answer = self.lock_in_turn(call).await;
+        let answer = self.lock_in_turn(local, call).await;
         match answer {
             Err(Refusal::Conflict(_)) => self.turns.keep(turn),
             _ => self.turns.give_up(turn),
@@ -32,8 +65,7 @@ impl Inner {
         answer
     }
 
-    async fn lock_in_turn(&self, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
-        let local = self.local_chunk(call.version, call.chunk).await?;
+    async fn lock_in_turn(&self, local: &LocalChunk, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
             (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
@@ -41,26 +73,34 @@ impl Inner {
         let deadline = Instant::now() + call.wait;
         // The stages are awaited first: their transactions may need further locks to finish.
         let mut locked =
-            if call.wanted.all { self.wait_for_stages(&local, transaction, deadline).await? } else { Locked::Yes };
+            if call.wanted.all { self.wait_for_stages(local, transaction, deadline).await? } else { Locked::Yes };
         if locked == Locked::Yes {
-            locked = self.acquire(&local, &call, deadline).await?;
+            locked = self.acquire(local, &call, deadline).await?;
         }
         if let Locked::Busy(holders) = locked {
             let holders = holders.into_iter().map(Into::into).collect();
-            return Ok(wire::LockResponse { is_locked: false, holders, time_max: None });
+            return Ok(wire::LockResponse { is_locked: false, holders, ..Default::default() });
         }
         // The wait may have ended because this node has lost the chunk, and its locks with it.
         let view = self.cluster.catalog.current();
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
             return Err(Refusal::NotPrimary { chunk: chunk.chunk, known: view.version() });
         }
-        check_unchanged(&local, &call).await?;
-        let time_max = if call.wants_time_max { Some(self.time_max(&local, chunk).await?) } else { None };
-        Ok(wire::LockResponse { is_locked: true, holders: Vec::new(), time_max })
+        check_unchanged(local, &call).await?;
+        let time_max = if call.wants_time_max { Some(time_max(local, chunk).await?) } else { None };
+        Ok(wire::LockResponse { is_locked: true, time_max, ..Default::default() })
     }
 
     async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<Locked, Refusal> {
         let LockCall { chunk: ChunkRef { chunk, .. }, transaction, ref wanted, has_locks, turn, .. } = *call;
+        if call.round.is_some() {
+            let is_free =
+                || !self.turns.is_preceded(turn) && self.locks.try_acquire(chunk, transaction, wanted, call.round);
+            if has_locks && !self.locks.holds(chunk, transaction) {
+                return Err(lost_locks());
+            }
+            return Ok(if is_free() { Locked::Yes } else { Locked::Busy(Vec::new()) });
+        }
         if turn.ticket == 0 {
             return self.locks.acquire(chunk, transaction, wanted, has_locks, deadline).await;
         }
@@ -95,18 +135,6 @@ impl Inner {
             self.turns.give_up(turn);
             Releasing(Arc::clone(&self.locks), write.transaction)
         }))
-    }
-
-    /// A time that no row of the chunk exceeds. Only the first question of an epoch visits the shard.
-    async fn time_max(&self, local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Refusal> {
-        if let Some((_, time)) = self.locks.time_max(chunk).filter(|(of, _)| *of == epoch) {
-            return Ok(time);
-        }
-        let locks = Arc::clone(&self.locks);
-        let ask = move |shard: Shard| async move {
-            shard.time_max(chunk, epoch).inspect(|time| locks.note_time_max(chunk, Some((epoch, *time))))
-        };
-        local.shard.call(Lane::Write, ask).await
     }
 
     /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no
@@ -173,4 +201,9 @@ async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Refu
     let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
     let check = move |shard: Shard| async move { shard.check_unchanged(chunk, epoch, transaction, snapshot, &rows) };
     local.shard.call(Lane::Write, check).await
+}
+
+/// A time that no row of the chunk exceeds. Gateways ask for it while some node has release 0.2.0.
+async fn time_max(local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Refusal> {
+    local.shard.call(Lane::Write, move |shard: Shard| async move { shard.time_max(chunk, epoch) }).await
 }

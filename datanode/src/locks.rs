@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_engine::locks::LockTable;
 pub use meridian_engine::locks::Wanted;
-use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId};
+use meridian_proto::{ChunkId, Refusal, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,8 +16,6 @@ pub struct Locks {
     /// Chunks that this node has led without a break since their locks were last dropped.
     led: Mutex<HashSet<ChunkId>>,
     released: Notify,
-    /// For chunks whose keys were locked, a time that no row exceeds. A write raises it before its locks can end.
-    time_max: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
     /// Locked after `table`.
     closed: Mutex<HashMap<ChunkId, Closed>>,
 }
@@ -73,11 +71,27 @@ impl Locks {
         }
         let mut is_closed = false;
         let take = |table: &mut LockTable| {
-            is_closed = self.closed().get(&chunk).is_some_and(|to| *to == Closed::ToAll || !table.knows(transaction));
+            is_closed = self.is_closed(table, chunk, transaction);
             if is_closed { Ok(()) } else { table.acquire(chunk, transaction, wanted, Instant::now().into_std()) }
         };
         let locked = self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes);
         if is_closed { Err(Refusal::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
+    }
+
+    /// Locks all that is wanted if it is free now. The new locks of a `round` can be revoked.
+    pub fn try_acquire(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted, round: Option<u64>) -> bool {
+        let mut table = self.lock();
+        !self.is_closed(&table, chunk, transaction)
+            && table.acquire_in_round(chunk, transaction, wanted, round, std::time::Instant::now()).is_ok()
+    }
+
+    pub fn revoke(&self, chunk: ChunkId, transaction: TransactionId, round: u64) {
+        self.lock().revoke(chunk, transaction, round);
+        self.released.notify_waiters();
+    }
+
+    fn is_closed(&self, table: &LockTable, chunk: ChunkId, transaction: TransactionId) -> bool {
+        self.closed().get(&chunk).is_some_and(|to| *to == Closed::ToAll || !table.knows(transaction))
     }
 
     /// Turns new transactions away from these chunks, and from no others. Their gateways try again.
@@ -170,23 +184,10 @@ impl Locks {
 
     /// Drops the locks of a chunk that this node no longer leads.
     pub fn resign(&self, chunk: ChunkId) {
-        self.note_time_max(chunk, None);
         if self.led.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk) {
             self.lock().forget_chunk(chunk);
             self.released.notify_waiters();
         }
-    }
-
-    /// The last time that was noted for a chunk, with the epoch in which it holds.
-    pub fn time_max(&self, chunk: ChunkId) -> Option<(Epoch, i64)> {
-        self.time_max.lock().unwrap_or_else(PoisonError::into_inner).get(&chunk).copied()
-    }
-
-    /// Only the chunk's shard may note a time, so that no older one replaces a newer.
-    pub fn note_time_max(&self, chunk: ChunkId, time: Option<(Epoch, i64)>) {
-        let mut times = self.time_max.lock().unwrap_or_else(PoisonError::into_inner);
-        times.remove(&chunk);
-        times.extend(time.map(|time| (chunk, time)));
     }
 
     pub fn presumed(&self) -> HashSet<(ChunkId, TransactionId)> {

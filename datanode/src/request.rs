@@ -34,6 +34,8 @@ pub struct WriteCall {
     pub portion: Option<u64>,
     /// Locks that a write in one phase takes for itself.
     pub lock: Option<(Wanted, Turn)>,
+    /// Keys that the shard locks and checks before it appends the rows.
+    pub unique_keys: Vec<wire::LockedKey>,
 }
 
 pub struct LockCall {
@@ -49,6 +51,10 @@ pub struct LockCall {
     pub portion: Option<u64>,
     pub wants_time_max: bool,
     pub turn: Turn,
+    pub search: Option<wire::KeySearch>,
+    /// The parallel round that the request belongs to, or that it revokes.
+    pub round: Option<u64>,
+    pub revokes: bool,
 }
 
 pub struct UndoCall {
@@ -145,6 +151,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             floor,
             has_locks: wire.has_locks,
             portion: wire.portion,
+            unique_keys: wire.unique_keys,
             lock: wire.lock.filter(|_| floor.is_some()).map(|lock| locks_of(&lock, chunk)).transpose()?,
         })
     }
@@ -170,6 +177,9 @@ impl TryFrom<wire::LockRequest> for LockCall {
             rows,
             portion: wire.portion,
             wants_time_max: wire.wants_time_max,
+            search: wire.search,
+            round: (wire.round != 0).then_some(wire.round),
+            revokes: wire.revokes,
         })
     }
 }

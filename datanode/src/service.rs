@@ -23,6 +23,7 @@ use tracing::debug;
 use crate::bridge::{Lane, ShardHandle};
 use crate::floor;
 use crate::identity::Identity;
+use crate::key_checks::KeyCheck;
 use crate::locks::{Locks, lost_locks};
 use crate::maintenance::{Rewrite, sizes_on};
 use crate::pending_rows::PendingRowsStore;
@@ -77,7 +78,7 @@ pub(crate) struct Inner {
     pub(crate) turns: Turns,
     pub(crate) pending: PendingRowsStore,
     pub(crate) healer: Arc<Healer>,
-    pub(crate) usage: Usage,
+    pub(crate) usage: Arc<Usage>,
 }
 
 impl Service {
@@ -98,7 +99,7 @@ impl Service {
         let draining = AtomicBool::new(false);
         let (renewals, locks) = (Renewals::default(), Arc::clone(&roles.locks));
         let pending = PendingRowsStore::new(incarnation, roles.shards().len());
-        let usage = Usage::new(cluster.catalog.clone(), roles.shards().len());
+        let usage = Arc::new(Usage::new(cluster.catalog.clone(), roles.shards().len()));
         Self(Arc::new(Inner {
             node,
             cluster_id,
@@ -165,19 +166,17 @@ impl Inner {
         // caller is gone.
         let pass = self.roles.gates.enter(chunk).await?;
         let has_lost_locks = came_without_locks || lacks_locks();
-        let locks = Arc::clone(&self.locks);
+        let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
         let append = move |shard: Shard| async move {
             let _held = (pass, own_locks);
             // R21: another transaction may have taken the keys since. A write that is in the log already stands.
             if (has_lost_locks || has_lost_rows) && !shard.has_write(&write)? {
                 return Err(lost_locks());
             }
+            let key_locks = check.run(&shard, &write).await?;
             floor::raise(&shard, &write, floor).await?;
-            let (ChunkRef { chunk, epoch }, appended) = (chunk, shard.append(write).await?);
-            if locks.time_max(chunk).is_some() {
-                locks.note_time_max(chunk, shard.time_max(chunk, epoch).ok().map(|time| (epoch, time)));
-            }
-            appended.acknowledged().await
+            let written = shard.append(write).await?.acknowledged().await?;
+            key_locks.confirm().map(|()| written)
         };
         let started = Instant::now();
         let written = local.shard.call(Lane::Write, append).await?;

@@ -43,6 +43,13 @@ impl Usage {
         table.rows_read += rows;
     }
 
+    /// Counts a search for keys as a scan if it has read rows.
+    pub(crate) fn note_key_search(&self, shard: ShardId, table: &Table, rows: u64) {
+        if rows > 0 {
+            self.note_scan(shard, table, rows);
+        }
+    }
+
     pub(crate) fn note_commit(&self, shard: ShardId, duration: Duration) {
         self.of(shard).commits.note(duration, 1);
     }

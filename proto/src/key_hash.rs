@@ -63,7 +63,8 @@ pub fn as_referenced(key: u128) -> u128 {
 }
 
 /// Brings values that are equal in SQL to the same form.
-fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
+#[must_use]
+pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
     match (values.data_type(), sql_type) {
         (DataType::Float32, _) => {
             let one = |value: f32| (value + 0.0).with_one_nan();
@@ -77,7 +78,7 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             let texts = values.as_string::<i32>().iter();
             Arc::new(texts.map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringArray>())
         }
-        (DataType::Utf8, SqlType::Jsonb) => {
+        (DataType::Utf8, SqlType::Jsonb) if may_have_trailing_zeros(values.as_string()) => {
             let key = |text: &str| with_short_numbers(text).unwrap_or_else(|| text.to_owned());
             Arc::new(values.as_string::<i32>().iter().map(|text| text.map(key)).collect::<StringArray>())
         }
@@ -103,6 +104,17 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
         }
         _ => Arc::clone(values),
     }
+}
+
+/// Whether a number in these jsonb values may end with a zero. Labels have only strings, and so need no parsing.
+fn may_have_trailing_zeros(documents: &StringArray) -> bool {
+    let offsets = documents.value_offsets();
+    let bytes = &documents.value_data()[offsets[0] as usize..offsets[documents.len()] as usize];
+    // Without branches, this loop is vectorised.
+    let ends_number =
+        |(digit, next): (&u8, &u8)| (*digit == b'0') & ((*next == b',') | (*next == b'}') | (*next == b']'));
+    bytes.iter().zip(bytes.get(1..).unwrap_or_default()).map(ends_number).fold(false, |any, ends| any | ends)
+        || documents.iter().flatten().any(|text| text.ends_with('0'))
 }
 
 /// A jsonb without the zeros that end its fractions; `None` if it has no number, and so only one spelling. The normal
@@ -165,6 +177,15 @@ mod tests {
         let found = hashes(&[(Arc::clone(&texts), &SqlType::Text)]);
         assert_ne!(found[0], found[1]);
         assert!(key_hashes(&[(texts, &SqlType::Text)], true, 7).unwrap()[2].is_some());
+    }
+
+    #[test]
+    fn trailing_zeros_of_jsonb_numbers_change_no_hash() {
+        let hash = |text: &str| hashes(&[(Arc::new(StringArray::from(vec![text])), &SqlType::Jsonb)]);
+        for template in ["#", "[#]", "[#, 2]", r#"{"a": #}"#, r#"{"a": #, "b": "x"}"#] {
+            assert_eq!(hash(&template.replace('#', "1.50")), hash(&template.replace('#', "1.5")), "{template}");
+        }
+        assert_ne!(hash(r#"["1.50,"]"#), hash(r#"["1.5,"]"#));
     }
 
     #[test]

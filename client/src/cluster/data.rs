@@ -188,6 +188,21 @@ impl Cluster {
         })
     }
 
+    pub(super) fn lock_many(
+        &self,
+        node: NodeId,
+        request: wire::LockManyRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::LockManyResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.lock_many(request).map(Ok)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.lock_many(request)).await
+        })
+    }
+
     /// Releases all locks that these transactions hold at a node.
     pub fn unlock(
         &self,

@@ -24,6 +24,8 @@ pub trait LocalDataNode: Send + Sync {
 
     async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal>;
 
+    async fn lock_many(&self, request: wire::LockManyRequest) -> wire::LockManyResponse;
+
     fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal>;
 
     /// Dropping the stream ends the scan. With a `plan` object, the request's own plan is empty.

@@ -8,6 +8,9 @@ mod bundles;
 mod change;
 mod locks;
 
+mod lock_rounds;
+mod unique;
+
 mod ending;
 mod floor;
 mod single;
@@ -278,6 +281,7 @@ impl Transaction {
             let piece = self.core.only(chunk);
             let mut request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
             request.has_locks = self.has_locks_in(chunk);
+            request.unique_keys = self.keys_to_check(chunk, false);
             return self.send_in_one_phase(chunk, request).await.map(|()| rows);
         }
         self.start_pieces(parts, table.schema.version, stamp).await?;
@@ -406,10 +410,11 @@ impl Transaction {
         let permit = self.room_for(rows.get_array_memory_size()).await?;
         self.note_piece(piece, stamp);
         let (inner, id, has_locks) = (Arc::clone(&self.inner), self.id, self.has_locks_in(piece.chunk));
+        let unique_keys = self.keys_to_check(piece.chunk, true);
         self.pieces.spawn(async move {
             let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
                 Ok(mut request) => {
-                    request.has_locks = has_locks;
+                    (request.has_locks, request.unique_keys) = (has_locks, unique_keys);
                     change::add_gone(&mut request, gone);
                     drop(rows);
                     inner.send_piece(piece, request).await
@@ -553,6 +558,7 @@ impl Inner {
             mode: Some(mode),
             rows: encode_rows(rows)?,
             deleted: None,
+            unique_keys: Vec::new(),
             has_locks: false,
             portion: None,
             lock: None,

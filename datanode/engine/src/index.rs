@@ -134,7 +134,7 @@ pub(crate) fn has_hashes(sql_type: &SqlType) -> bool {
 }
 
 /// The hash of all values within a bound; `None` if they may have several, or the bound has another type.
-fn hash_of(bound: &Bound, sql_type: &SqlType) -> Option<u64> {
+pub(crate) fn hash_of(bound: &Bound, sql_type: &SqlType) -> Option<u64> {
     match (form_of(&sql_type.arrow())?, bound.min.as_ref()?, bound.max.as_ref()?) {
         (Form::Int, Value::Int(min), Value::Int(max)) => (min == max).then(|| hash_int(*min)),
         // The two zeros are equal, and NaN equals nothing.

@@ -18,6 +18,7 @@ pub mod statistics;
 
 pub mod order;
 pub mod index;
+pub mod keys;
 
 pub mod stored;
 pub mod visibility;
@@ -59,8 +60,8 @@ pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series
 pub use settled::Settled;
 pub use shard::{
     AppendedWrite, Capture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome,
-    CompressionOrder, CopyPart, DecompressOutcome, Image, ImageFacts, ImagePart, OpenStage, OrderBy, RecoveryReport,
-    ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome,
-    Unread, Written,
+    CompressionOrder, CopyPart, DecompressOutcome, Image, ImageFacts, ImagePart, KeyMatches, KeySearch, OpenStage,
+    OrderBy, RecoveryReport, ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan,
+    SortedStream, TierOutcome, Unread, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

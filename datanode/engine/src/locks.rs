@@ -1,6 +1,7 @@
 //! The table of locks: which transaction holds which, and which ones wait for them. Nothing blocks here.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Instant;
 
 use meridian_proto::key_hash::Prehashed;
@@ -10,6 +11,9 @@ use meridian_proto::{ChunkId, TransactionId};
 const HASHES_MAX: usize = 1 << 23;
 /// Hashes in one chunk that never become a lock on the chunk. So a long COPY does not block a table that it refers to.
 const FEW_HASHES: usize = 4096;
+/// Hashes of one transaction that enter the chunks' common tables, some 10 MB. Each is removed singly at the release,
+/// which stops the node's other writers. Further hashes go into the transaction's own sets.
+const COMMON_HASHES_MAX: usize = 1 << 17;
 /// The hash that an insert without keys shares, so that a lock on the whole chunk waits for it.
 const NO_KEY: u64 = 0;
 
@@ -25,7 +29,7 @@ pub struct Wanted {
 
 #[derive(Default)]
 pub struct LockTable {
-    chunks: HashMap<ChunkId, BTreeMap<TransactionId, Held>>,
+    chunks: HashMap<ChunkId, ChunkLocks>,
     holders: HashMap<TransactionId, Holder>,
     waits: HashMap<TransactionId, Vec<TransactionId>>,
     presumed: HashSet<(ChunkId, TransactionId)>,
@@ -35,25 +39,87 @@ struct Holder {
     since: Instant,
     /// Number of hashes that were granted, in all chunks.
     granted: usize,
+    chunks: Vec<ChunkId>,
 }
 
-/// The locks of one transaction in one chunk. Its own sets make their release cheap.
 #[derive(Default)]
-struct Held {
+struct ChunkLocks {
+    /// The common table of exclusive locks. A request probes it once for each hash, however many writers there are.
+    owners: HashMap<u64, TransactionId, Prehashed>,
+    grants: BTreeMap<TransactionId, Grants>,
+    /// The other locks, which a request tests for each of their holders.
+    own_sets: BTreeMap<TransactionId, OwnSets>,
+}
+
+/// The account of one transaction in one chunk.
+#[derive(Default)]
+struct Grants {
+    /// The hashes that were added to the common table.
+    common: Vec<u64>,
+    count: usize,
+    revocable: Option<RevocableGrant>,
+}
+
+/// The locks that a transaction's last request in a chunk has added, if that was part of a parallel round.
+struct RevocableGrant {
+    round: u64,
+    added: Wanted,
+    is_first: bool,
+}
+
+#[derive(Default)]
+struct OwnSets {
     exclusive: HashSet<u64, Prehashed>,
     shared: HashSet<u64, Prehashed>,
     all: bool,
 }
 
-impl Held {
+impl OwnSets {
     fn blocks(&self, wanted: &Wanted) -> bool {
         self.all
             || wanted.exclusive.iter().any(|hash| self.exclusive.contains(hash) || self.shared.contains(hash))
             || wanted.shared.iter().any(|hash| self.exclusive.contains(hash))
     }
+}
 
+impl Wanted {
     fn count(&self) -> usize {
         self.exclusive.len() + self.shared.len()
+    }
+}
+
+impl ChunkLocks {
+    fn has_all(&self, transaction: TransactionId) -> bool {
+        self.own_sets.get(&transaction).is_some_and(|sets| sets.all)
+    }
+
+    /// Adds hashes that no other transaction holds. Returns those that are new.
+    fn add(&mut self, transaction: TransactionId, wanted: &Wanted, is_common: bool) -> Wanted {
+        let mut added = wanted.clone();
+        // No key has this hash, so the mere grant is enough: a lock on the whole chunk waits for it.
+        added
+            .shared
+            .retain(|hash| *hash != NO_KEY && self.own_sets.entry(transaction).or_default().shared.insert(*hash));
+        if is_common {
+            self.owners.reserve(added.exclusive.len());
+            added.exclusive.retain(|hash| self.owners.insert(*hash, transaction).is_none());
+            self.grants.entry(transaction).or_default().common.extend(&added.exclusive);
+        } else {
+            let sets = self.own_sets.entry(transaction).or_default();
+            added.exclusive.retain(|hash| !self.owners.contains_key(hash) && sets.exclusive.insert(*hash));
+        }
+        added
+    }
+
+    fn remove_common(&mut self, transaction: TransactionId, hashes: &[u64]) {
+        for hash in hashes {
+            // A revoked hash may have another owner by now.
+            if let Entry::Occupied(owner) = self.owners.entry(*hash)
+                && *owner.get() == transaction
+            {
+                owner.remove();
+            }
+        }
     }
 }
 
@@ -71,22 +137,67 @@ impl LockTable {
         wanted: &Wanted,
         now: Instant,
     ) -> Result<(), Vec<TransactionId>> {
-        let takes_all = wanted.all || self.is_too_much(chunk, transaction, wanted);
+        self.acquire_in_round(chunk, transaction, wanted, None, now)
+    }
+
+    /// Like [`Self::acquire`]. With a round, the new locks can be revoked, and so never become one of the whole chunk.
+    pub fn acquire_in_round(
+        &mut self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        wanted: &Wanted,
+        round: Option<u64>,
+        now: Instant,
+    ) -> Result<(), Vec<TransactionId>> {
+        let had_all = self.chunks.get(&chunk).is_some_and(|locks| locks.has_all(transaction));
+        let takes_all = !had_all && (wanted.all || self.is_too_much(chunk, transaction, wanted));
+        if takes_all && round.is_some() {
+            return Err(Vec::new());
+        }
         self.check_all(chunk, transaction, wanted, takes_all)?;
-        if *wanted == Wanted::default() {
+        if had_all || *wanted == Wanted::default() {
             return Ok(());
         }
-        let holder = self.holders.entry(transaction).or_insert(Holder { since: now, granted: 0 });
-        let held = self.chunks.entry(chunk).or_default().entry(transaction).or_default();
+        let holder = self.holders.entry(transaction).or_insert(Holder { since: now, granted: 0, chunks: Vec::new() });
+        let locks = self.chunks.entry(chunk).or_default();
+        let is_first = !locks.grants.contains_key(&transaction);
+        holder.chunks.extend(is_first.then_some(chunk));
         if takes_all {
-            *held = Held { all: true, ..Held::default() };
-        } else if !held.all {
-            let before = held.count();
-            held.exclusive.extend(&wanted.exclusive);
-            held.shared.extend(&wanted.shared);
-            holder.granted += held.count() - before;
+            *locks = ChunkLocks::default();
+            locks.grants.insert(transaction, Grants::default());
+            locks.own_sets.insert(transaction, OwnSets { all: true, ..OwnSets::default() });
+            return Ok(());
         }
+        let has_own_set = locks.own_sets.get(&transaction).is_some_and(|sets| !sets.exclusive.is_empty());
+        let added =
+            locks.add(transaction, wanted, !has_own_set && holder.granted + wanted.count() <= COMMON_HASHES_MAX);
+        let grants = locks.grants.entry(transaction).or_default();
+        holder.granted += added.count();
+        grants.count += added.count();
+        grants.revocable = round.map(|round| RevocableGrant { round, added, is_first });
         Ok(())
+    }
+
+    /// Releases the locks that a round has added. A later request may rely on them, and so makes them final.
+    pub fn revoke(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        let Some(grants) = locks.grants.get_mut(&transaction) else { return };
+        let Some(RevocableGrant { added, is_first, .. }) = grants.revocable.take_if(|last| last.round == round) else {
+            return;
+        };
+        grants.count -= added.count();
+        self.holders.entry(transaction).and_modify(|holder| holder.granted -= added.count());
+        if is_first {
+            return self.release_in(chunk, transaction);
+        }
+        locks.remove_common(transaction, &added.exclusive);
+        if let Some(sets) = locks.own_sets.get_mut(&transaction) {
+            for (set, hashes) in [(&mut sets.exclusive, added.exclusive), (&mut sets.shared, added.shared)] {
+                for hash in hashes {
+                    set.remove(&hash);
+                }
+            }
+        }
     }
 
     /// Checks that no other transaction holds a conflicting lock.
@@ -104,29 +215,45 @@ impl LockTable {
         let of_chunk = self.presumed.iter().filter(|(presumed, holder)| *presumed == chunk && *holder != transaction);
         // A presumed lock stands for unknown keys and rows. An insert without keys conflicts with none of them.
         let names_rows = takes_all || !wanted.exclusive.is_empty() || wanted.shared.iter().any(|hash| *hash != NO_KEY);
-        let mut holders: Vec<TransactionId> = of_chunk.filter(|_| names_rows).map(|(_, holder)| *holder).collect();
-        let others = self.chunks.get(&chunk).into_iter().flatten().filter(|(holder, _)| **holder != transaction);
-        holders.extend(others.filter(|(_, held)| takes_all || held.blocks(wanted)).map(|(holder, _)| *holder));
-        if holders.is_empty() { Ok(()) } else { Err(holders) }
+        let mut holders: BTreeSet<TransactionId> = of_chunk.filter(|_| names_rows).map(|(_, holder)| *holder).collect();
+        match self.chunks.get(&chunk).filter(|locks| locks.grants.keys().any(|holder| *holder != transaction)) {
+            None => {}
+            Some(locks) if takes_all => holders.extend(locks.grants.keys()),
+            Some(locks) => {
+                holders.extend(wanted.exclusive.iter().chain(&wanted.shared).filter_map(|hash| locks.owners.get(hash)));
+                let others = locks.own_sets.iter().filter(|(holder, _)| **holder != transaction);
+                holders.extend(others.filter(|(_, sets)| sets.blocks(wanted)).map(|(holder, _)| *holder));
+            }
+        }
+        holders.remove(&transaction);
+        if holders.is_empty() { Ok(()) } else { Err(holders.into_iter().collect()) }
     }
 
     fn is_too_much(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted) -> bool {
-        let held = self.chunks.get(&chunk).and_then(|locks| locks.get(&transaction)).map_or(0, Held::count);
+        let held = || {
+            self.chunks.get(&chunk).and_then(|locks| locks.grants.get(&transaction)).map_or(0, |grants| grants.count)
+        };
         let granted = self.holders.get(&transaction).map_or(0, |holder| holder.granted);
-        let more = wanted.exclusive.len() + wanted.shared.len();
-        more > 0 && granted + more > HASHES_MAX && held + more > FEW_HASHES
+        let more = wanted.count();
+        more > 0 && granted + more > HASHES_MAX && held() + more > FEW_HASHES
     }
 
     /// Releases all locks of a transaction. Returns whether it had any.
     pub fn release(&mut self, transaction: TransactionId) -> bool {
-        let had = self.holders.remove(&transaction).is_some();
-        if had {
-            self.chunks.retain(|_, locks| {
-                locks.remove(&transaction);
-                !locks.is_empty()
-            });
+        let Some(holder) = self.holders.remove(&transaction) else { return false };
+        holder.chunks.into_iter().for_each(|chunk| self.release_in(chunk, transaction));
+        true
+    }
+
+    fn release_in(&mut self, chunk: ChunkId, transaction: TransactionId) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        let Some(grants) = locks.grants.remove(&transaction) else { return };
+        if locks.grants.is_empty() {
+            self.chunks.remove(&chunk);
+            return;
         }
-        had
+        locks.own_sets.remove(&transaction);
+        locks.remove_common(transaction, &grants.common);
     }
 
     pub fn holders(&self) -> Vec<(TransactionId, Instant)> {
@@ -135,12 +262,12 @@ impl LockTable {
 
     /// Whether the transaction holds a lock in the chunk.
     pub fn holds(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
-        self.chunks.get(&chunk).is_some_and(|locks| locks.contains_key(&transaction))
+        self.chunks.get(&chunk).is_some_and(|locks| locks.grants.contains_key(&transaction))
     }
 
     /// Whether any transaction holds a lock in the chunk.
     pub fn is_locked(&self, chunk: ChunkId) -> bool {
-        self.chunks.get(&chunk).is_some_and(|locks| !locks.is_empty())
+        self.chunks.contains_key(&chunk)
     }
 
     /// Drops all locks of a chunk.
@@ -224,6 +351,33 @@ mod tests {
     }
 
     #[test]
+    fn a_revoked_round_keeps_the_locks_from_before_it() {
+        for earlier_count in [1, COMMON_HASHES_MAX as u64 + 1] {
+            let mut table = LockTable::default();
+            let earlier: Vec<u64> = (1..=earlier_count).map(|hash| hash.wrapping_mul(0x9e37_79b9_7f4a_7c15)).collect();
+            table.acquire(CHUNK, id(1), &exclusive(&earlier), now()).unwrap();
+            table.acquire_in_round(CHUNK, id(1), &exclusive(&[earlier[0], 2]), Some(1), now()).unwrap();
+            assert_eq!(table.check(CHUNK, id(2), &exclusive(&[2])), Err(vec![id(1)]));
+            table.revoke(CHUNK, id(1), 1);
+            assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[2]), now()), Ok(()));
+            assert_eq!(table.check(CHUNK, id(2), &exclusive(&earlier[..1])), Err(vec![id(1)]));
+            table.release(id(1));
+            assert_eq!(table.check(CHUNK, id(3), &exclusive(&[earlier[0], 2])), Err(vec![id(2)]));
+        }
+    }
+
+    #[test]
+    fn a_late_revocation_releases_nothing() {
+        let mut table = LockTable::default();
+        table.acquire_in_round(CHUNK, id(1), &exclusive(&[1]), Some(1), now()).unwrap();
+        table.acquire(CHUNK, id(1), &exclusive(&[1]), now()).unwrap();
+        table.revoke(CHUNK, id(1), 1);
+        table.acquire_in_round(CHUNK, id(1), &exclusive(&[2]), Some(2), now()).unwrap();
+        table.revoke(CHUNK, id(1), 1);
+        assert!([1, 2].iter().all(|hash| table.check(CHUNK, id(2), &exclusive(&[*hash])).is_err()));
+    }
+
+    #[test]
     fn many_locks_become_one_of_the_chunk() {
         let mut table = LockTable::default();
         let many: Vec<u64> = (0..=HASHES_MAX as u64).collect();
@@ -231,7 +385,7 @@ mod tests {
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Err(vec![id(2)]));
         table.release(id(2));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Ok(()));
-        assert_eq!(table.chunks[&CHUNK][&id(1)].count(), 0);
+        assert_eq!(table.chunks[&CHUNK].grants[&id(1)].count, 0);
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Err(vec![id(1)]));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Ok(()));

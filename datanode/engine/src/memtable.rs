@@ -4,6 +4,8 @@
 
 mod findings;
 mod look_up;
+
+mod keys;
 pub mod sort;
 
 use std::cell::RefCell;
@@ -19,6 +21,7 @@ use meridian_proto::{CommandId, TransactionId, Ts};
 
 use self::findings::Findings;
 pub use self::findings::Reading;
+pub(crate) use self::look_up::MemoryMatches;
 use self::look_up::{LookUps, Numbered};
 use crate::deletion::Origin;
 use crate::deletion_list::Deletions;

@@ -19,6 +19,7 @@ mod hidden;
 mod chunk;
 
 mod apply;
+mod late_keys;
 mod recovery;
 mod space;
 
@@ -49,6 +50,7 @@ mod tier;
 mod piece;
 mod stream;
 
+mod key_search;
 mod sorted;
 mod unread;
 
@@ -83,6 +85,7 @@ use crate::deletion::DeletedRows;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::Indexes;
+use crate::keys::NewestTimes;
 use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
 use crate::pace::executor::{Queue, QueueLatency, Task};
 use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role, Undo};
@@ -95,6 +98,7 @@ pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
 pub use self::ends::OpenStage;
+pub use self::key_search::{KeyMatches, KeySearch};
 pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
 pub use self::pick::CompactionLimits;
 pub use self::restore::{Image, ImagePart};
@@ -150,6 +154,7 @@ struct Inner<D: Disk> {
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
     leaf_cache: Rc<LeafCache<D::File>>,
+    newest_times: Rc<NewestTimes>,
 }
 
 impl<D: Disk> Shard<D> {
@@ -169,6 +174,7 @@ impl<D: Disk> Shard<D> {
                 options.objects.clone(),
             )),
             scan_budget: ScanBudget::new(options.scan_bytes_max, options.memory_wait),
+            newest_times: NewestTimes::new(options.memtable_bytes_max / 2),
             options,
             disk,
             is_disk_full: Cell::new(recovered.wal.wants_ready()),

@@ -34,6 +34,12 @@ impl View {
         commit <= self.snapshot
     }
 
+    /// Whether these are the reader's own writes, from its current command or a later one.
+    #[must_use]
+    pub fn is_own_later(&self, transaction: TransactionId, command: CommandId) -> bool {
+        self.own.is_some_and(|(own, current)| own == transaction && command >= current)
+    }
+
     /// Whether staged rows of this command are seen.
     #[must_use]
     pub fn sees_stage(&self, transaction: TransactionId, command: CommandId, outcome: Outcome) -> bool {

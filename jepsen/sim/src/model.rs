@@ -15,6 +15,8 @@ mod images;
 
 mod world;
 
+mod key_searches;
+
 mod clients;
 
 mod backups;

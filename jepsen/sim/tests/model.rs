@@ -30,7 +30,8 @@ fn check(seeds: &Seeds) {
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() >= 100 {
         use Activity::*;
-        let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin];
+        let ends =
+            [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin, KeyFound, KeyChanged];
         for activity in
             ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
         {
@@ -58,6 +59,15 @@ fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
 #[cfg(debug_assertions)]
 fn a_purge_that_erases_commit_timestamps_loses_rows_of_the_model() {
     for bug in [Bug::CommitsErased, Bug::CommitsErasedDuringPurge] {
+        let mut failures = (0..40).filter_map(|seed| run(seed, Some(bug)).err());
+        assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_search_for_keys_that_skips_too_much_misses_rows_of_the_model() {
+    for bug in [Bug::StoredTimesForgotten, Bug::UnseenChangesIgnored] {
         let mut failures = (0..40).filter_map(|seed| run(seed, Some(bug)).err());
         assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }

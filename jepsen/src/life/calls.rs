@@ -91,7 +91,7 @@ pub async fn read_rows(session: &Session, first_device: i64) -> Result<Vec<Row>,
 pub async fn look_up_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
     let mut parts = vec![(Table::Tenants, format!("device = {first_device}"))];
     parts.extend((first_device..first_device + DEVICES).map(|device| (Table::Devices, format!("device = {device}"))));
-    for table in [Table::Readings, Table::Events] {
+    for table in [Table::Readings, Table::Events, Table::Samples] {
         parts
             .extend((0..VALUES).map(|value| (table, format!("value = {value} AND {}", owned("device", first_device)))));
     }

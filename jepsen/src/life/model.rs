@@ -18,6 +18,8 @@ pub enum Table {
     Readings,
     /// A hypertable without a key, in which many rows are equal.
     Events,
+    /// A hypertable with retention, and with only a key. So its writes check the key themselves.
+    Samples,
 }
 
 /// The time is 0 in plain tables.
@@ -99,7 +101,7 @@ pub fn nearest_differences(states: &[Rc<[Row]>], seen: &[Row], kept_from: i64) -
     states.iter().map(|state| differences(state, seen, kept_from)).min_by_key(Vec::len).unwrap_or_default()
 }
 
-/// One finding for each wrong row. Readings before `kept_from` may have been dropped, and do not count.
+/// One finding for each wrong row. Readings and samples before `kept_from` may have been dropped, and do not count.
 pub fn differences(expected: &[Row], seen: &[Row], kept_from: i64) -> Vec<Finding> {
     let mut places: BTreeMap<_, [Vec<Row>; 2]> = BTreeMap::new();
     for (side, rows) in [expected, seen].into_iter().enumerate() {
@@ -127,10 +129,10 @@ fn differences_at_place(expected: &[Row], seen: &[Row]) -> Vec<Finding> {
 }
 
 impl Table {
-    pub const ALL: [Self; 4] = [Self::Tenants, Self::Devices, Self::Readings, Self::Events];
+    pub const ALL: [Self; 5] = [Self::Tenants, Self::Devices, Self::Readings, Self::Events, Self::Samples];
 
     pub fn has_time(self) -> bool {
-        matches!(self, Self::Readings | Self::Events)
+        matches!(self, Self::Readings | Self::Events | Self::Samples)
     }
 }
 
@@ -141,13 +143,13 @@ impl Row {
     }
 
     pub fn is_kept(&self, kept_from: i64) -> bool {
-        self.table != Table::Readings || self.time >= kept_from
+        !matches!(self.table, Table::Readings | Table::Samples) || self.time >= kept_from
     }
 }
 
 impl Display for Table {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        f.write_str(["tenants", "devices", "readings", "events"][*self as usize])
+        f.write_str(["tenants", "devices", "readings", "events", "samples"][*self as usize])
     }
 }
 

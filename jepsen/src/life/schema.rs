@@ -118,9 +118,10 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
             "CREATE TABLE readings (device int REFERENCES devices ON DELETE CASCADE, {columns},
              PRIMARY KEY (device, time))"
         ),
+        format!("CREATE TABLE samples (device int NOT NULL, {columns}, UNIQUE (device, time))"),
         format!("CREATE TABLE events (device int NOT NULL, {columns})"),
     ];
-    for (table, slots) in [("readings", 4), ("events", 2)] {
+    for (table, slots) in [("readings", 4), ("events", 2), ("samples", 2)] {
         statements.extend([
             format!(
                 "SELECT create_hypertable('{table}', 'time', 'device', {slots},
@@ -146,6 +147,7 @@ pub fn policies(has_backups: bool, has_tier: bool) -> Vec<(String, String)> {
     let compression = |table| policy("compression", "add_compression_policy", table, "2".to_owned());
     let retention = |table| policy("retention", "add_retention_policy", table, KEPT_TICKS.to_string());
     let mut policies = vec![compression("readings"), compression("events"), retention("readings")];
+    policies.extend([compression("samples"), retention("samples")]);
     for Aggregate { name, expires, .. } in AGGREGATES {
         let start = if expires { WRITTEN_TICKS.to_string() } else { "NULL".to_owned() };
         policies.push(policy("refresh", "add_continuous_aggregate_policy", name, format!("{start}, 1")));

@@ -96,7 +96,7 @@ impl Author<'_> {
 
     /// Deletes rows and adds the same ones again.
     fn reload(&mut self) {
-        let table = self.one_of(&[Table::Readings, Table::Events]);
+        let table = self.one_of(&[Table::Readings, Table::Events, Table::Samples]);
         let condition = self.condition(table);
         let deleted = self.delete(table, condition);
         if !deleted.is_empty() {
@@ -120,9 +120,12 @@ impl Author<'_> {
         let is_full = self.rows.iter().filter(|row| row.table == Table::Events).count() > EVENTS_MAX;
         let has_devices = self.devices().len() > 1;
         let table = self.one_of(&[Table::Devices, Table::Readings, Table::Readings, Table::Events, Table::Events]);
+        let table = if self.random.random_bool(0.25) { Table::Samples } else { table };
         match (table, self.random.random_range(0..10)) {
             _ if !has_devices => self.upsert(Table::Devices),
-            (Table::Devices, 0..5) | (Table::Readings, 0..2) => self.upsert(table),
+            (Table::Devices, 0..5) | (Table::Readings, 0..2) | (Table::Samples, 0) => self.upsert(table),
+            (Table::Samples, 1..4) => self.add_new(table),
+            (Table::Samples, 4..8) => self.add_absent(),
             (Table::Readings, 2..4) => self.merge(),
             (Table::Readings, 4..6) => self.add_new(table),
             (Table::Events, 0..5) if !is_full => self.add_new(table),
@@ -140,6 +143,17 @@ impl Author<'_> {
         let mut rows = self.batch(table);
         rows.retain(|new| table == Table::Events || self.rows.iter().all(|old| old.place() != new.place()));
         if rows.is_empty() { self.upsert(table) } else { self.add(table, rows) }
+    }
+
+    /// After a statement without conflicts, a session writes the next one before it knows that its keys are free.
+    fn add_absent(&mut self) -> &'static str {
+        let batch = self.batch(Table::Samples);
+        let is_absent = |new: &Row| self.rows.iter().all(|old| old.place() != new.place());
+        let absent: Vec<Row> = batch.iter().copied().filter(is_absent).collect();
+        let offered = values(if absent.is_empty() || self.random.random() { &batch } else { &absent });
+        self.run(format!("INSERT INTO samples ({}) VALUES {offered} ON CONFLICT DO NOTHING", columns(Table::Samples)));
+        self.rows.extend(absent);
+        "INSERT"
     }
 
     fn add(&mut self, table: Table, rows: Vec<Row>) -> &'static str {
@@ -255,7 +269,7 @@ impl Author<'_> {
 
     fn time(&mut self, table: Table) -> i64 {
         match table {
-            Table::Readings => self.tick - self.random.random_range(0..WRITTEN_TICKS),
+            Table::Readings | Table::Samples => self.tick - self.random.random_range(0..WRITTEN_TICKS),
             Table::Events => self.random.random_range(0..EVENT_TICKS),
             Table::Tenants | Table::Devices => 0,
         }
@@ -306,7 +320,7 @@ mod tests {
             let script = draw(&mut random, 0, number / 10, &rows);
             kinds.insert(script.kind);
             rows = script.after;
-            assert!(rows.len() < 2 * EVENTS_MAX, "{} rows after {number} writes", rows.len());
+            assert!(rows.len() < 3 * EVENTS_MAX, "{} rows after {number} writes", rows.len());
         }
         assert_eq!(kinds.len(), 8, "{kinds:?}");
     }

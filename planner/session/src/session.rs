@@ -94,6 +94,8 @@ pub struct Session {
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
     pub(crate) ticket: u64,
+    /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
+    pub(crate) has_free_upsert_keys: bool,
     pub(crate) code: Code,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
@@ -151,6 +153,7 @@ impl Session {
             watched: Watched::default(),
             privileged_reads: Arc::default(),
             ticket: 0,
+            has_free_upsert_keys: false,
             actor: Mutex::default(),
         }
     }

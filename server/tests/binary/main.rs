@@ -51,6 +51,7 @@ mod ignored_clauses;
 mod indexes;
 mod jobs;
 mod joins;
+mod key_checks;
 mod keys;
 mod leaves;
 mod limits;

@@ -70,15 +70,18 @@ impl Transaction {
         for (chunk, to, rows) in bundle.parts {
             let piece = self.core.stage(chunk);
             self.note_piece(piece, stamp);
-            pieces.push((piece, to, rows, self.has_locks_in(chunk)));
+            pieces.push((piece, to, rows, self.has_locks_in(chunk), self.keys_to_check(chunk, true)));
         }
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         self.pieces.spawn(async move {
             let (_permit, node, first) = (permit, pieces[0].1.node, pieces[0].0.chunk);
-            let encode = |(piece, to, rows, has_locks): (Piece, Route, RecordBatch, bool)| {
+            let encode = |(piece, to, rows, has_locks, unique_keys): (Piece, Route, RecordBatch, bool, _)| {
                 let request = inner.piece_request(id, piece, &rows, schema_version, stamp)?;
                 let catalog_version = request.catalog_version.max(to.version.0);
-                Ok((piece, wire::WriteRequest { chunk: Some(to.chunk), catalog_version, has_locks, ..request }))
+                Ok((
+                    piece,
+                    wire::WriteRequest { chunk: Some(to.chunk), catalog_version, has_locks, unique_keys, ..request },
+                ))
             };
             match pieces.into_iter().map(encode).collect() {
                 Ok(requests) => inner.send_bundle(node, requests).await,

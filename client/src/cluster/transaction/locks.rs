@@ -41,6 +41,8 @@ pub struct Lock {
     pub ticket: u64,
     /// Hash of the row's key; 0 if it is not known.
     pub row_key: u64,
+    /// Keys whose rows the answer is to have. Only for [`Transaction::lock_many`].
+    pub search: Option<wire::KeySearch>,
 }
 
 /// How long to wait for locks of other transactions.
@@ -67,6 +69,10 @@ pub(super) struct Held {
     /// Chunks in which locks were asked for, with whatever answer.
     asked: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
+    /// Number of the last parallel round.
+    pub round: u64,
+    /// Keys that the transaction's writes lock and check themselves.
+    pub unique_keys: Vec<wire::LockedKey>,
 }
 
 impl Transaction {
@@ -87,26 +93,33 @@ impl Transaction {
     /// `Conflict`: a row of `unchanged` was changed since the snapshot, or the chunk's node has restarted. 55P03 and
     /// 40P01 as in PostgreSQL.
     pub async fn lock(&mut self, chunk: ChunkId, lock: Lock, snapshot: Ts, wait: LockWait) -> Result<bool, Refusal> {
-        Ok(self.request_lock(chunk, lock, snapshot, wait).await?.is_locked)
+        self.check_failed()?;
+        Ok(self.wait_for_lock(chunk, self.lock_request(chunk, lock, snapshot), wait).await?.is_locked)
     }
 
-    /// Like [`Self::lock`], with the node's whole answer.
-    pub async fn request_lock(
-        &mut self,
-        chunk: ChunkId,
-        lock: Lock,
-        snapshot: Ts,
-        wait: LockWait,
-    ) -> Result<wire::LockResponse, Refusal> {
-        self.check_failed()?;
-        let started = Instant::now();
-        let all = lock.unchanged.as_ref().is_some_and(|rows| rows.all);
-        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && lock.portion.is_none() && !all;
-        let request = self.lock_request(chunk, lock, snapshot);
+    /// A request that fails or is canceled may have taken its locks all the same.
+    pub(super) fn note_asked(&mut self, chunk: ChunkId) {
         self.inner.open.note_locks(self.id.sequence.0, chunk);
-        // A request that fails or is canceled may have taken its locks all the same.
         self.held.asked.insert(chunk);
         self.held.nodes.extend(self.inner.cluster.catalog.current().chunk(chunk).map(|chunk| chunk.primary));
+    }
+
+    pub(super) fn note_granted(&mut self, chunk: ChunkId, request: &wire::LockRequest, route: Route) {
+        self.held.nodes.insert(route.node);
+        if !request.exclusive.is_empty() || !request.shared.is_empty() || request.portion.is_some() || request.all {
+            self.held.chunks.insert(chunk, (Instant::now(), route.version));
+            self.held.relied_on.extend((!request.all).then_some(chunk));
+        }
+    }
+
+    pub(super) async fn wait_for_lock(
+        &mut self,
+        chunk: ChunkId,
+        request: wire::LockRequest,
+        wait: LockWait,
+    ) -> Result<wire::LockResponse, Refusal> {
+        let started = Instant::now();
+        self.note_asked(chunk);
         loop {
             let left = match wait {
                 LockWait::No => Duration::ZERO,
@@ -125,12 +138,8 @@ impl Transaction {
             }
             self.inner.turns.note(request.ticket, chunk, matches!(answer, Err(Refusal::Conflict(_))));
             let (response, route) = answer?;
-            self.held.nodes.insert(route.node);
             if response.is_locked {
-                if !is_empty {
-                    self.held.chunks.insert(chunk, (Instant::now(), route.version));
-                    self.held.relied_on.extend((!all).then_some(chunk));
-                }
+                self.note_granted(chunk, &request, route);
                 return Ok(response);
             }
             match wait {
@@ -160,6 +169,9 @@ impl Transaction {
             wants_time_max: lock.wants_time_max,
             ticket: lock.ticket,
             row_key: lock.row_key,
+            search: lock.search,
+            round: 0,
+            revokes: false,
         }
     }
 
@@ -360,7 +372,7 @@ pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<Lock, Refusal> 
 }
 
 fn packed(hashes: &[u64]) -> Vec<u8> {
-    hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect()
+    hashes.iter().map(|hash| hash.to_le_bytes()).collect::<Vec<_>>().into_flattened()
 }
 
 fn refused(sqlstate: &str, message: &str) -> Refusal {

@@ -10,8 +10,10 @@ use arrow::array::{Array, ArrayRef, UInt32Array};
 use meridian_proto::ColumnId;
 use meridian_proto::schema::Column;
 
+use super::key_directory::KeyDirectory;
 use super::runs::Runs;
 use crate::disk::DiskFile;
+use crate::keys::combined;
 use crate::scan::Ends;
 use crate::segment::SegmentReader;
 
@@ -25,12 +27,21 @@ const ENTRY_BYTES: usize = 128;
 enum Piece {
     Runs,
     Ends(Ends),
+    /// A key directory, by the hash of its columns.
+    Keys(u64),
+}
+
+impl Piece {
+    fn of_key(columns: &[ColumnId]) -> Self {
+        Self::Keys(columns.iter().map(|id| u64::from(id.0)).fold(1, combined))
+    }
 }
 
 #[derive(Clone)]
 enum Held {
     Runs(Rc<Runs>),
     Ends(Rc<EndRows>),
+    Keys(Rc<KeyDirectory>),
 }
 
 /// Rows at the ends of a row group's series. One entry has all of their columns: twenty look-ups would cost more than
@@ -100,15 +111,31 @@ impl<F: DiskFile> LeafCache<F> {
     pub(super) fn runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<Runs>> {
         match self.get(reader, row_group, Piece::Runs)? {
             Held::Runs(runs) => Some(runs),
-            Held::Ends(_) => None,
+            Held::Ends(_) | Held::Keys(_) => None,
         }
     }
 
     pub(super) fn ends(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, ends: Ends) -> Option<Rc<EndRows>> {
         match self.get(reader, row_group, Piece::Ends(ends))? {
             Held::Ends(rows) => Some(rows),
-            Held::Runs(_) => None,
+            Held::Runs(_) | Held::Keys(_) => None,
         }
+    }
+
+    pub(super) fn keys(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        columns: &[ColumnId],
+    ) -> Option<Rc<KeyDirectory>> {
+        match self.get(reader, row_group, Piece::of_key(columns))? {
+            Held::Keys(keys) if keys.columns == columns => Some(keys),
+            _ => None,
+        }
+    }
+
+    pub(super) fn put_keys(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, keys: &Rc<KeyDirectory>) {
+        self.put(reader, row_group, Piece::of_key(&keys.columns), Held::Keys(Rc::clone(keys)), keys.memory_bytes());
     }
 
     pub(super) fn put_runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, runs: &Rc<Runs>) {

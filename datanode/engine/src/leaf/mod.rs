@@ -9,6 +9,7 @@ use crate::statistics::Fact;
 
 mod ranges;
 mod runs;
+mod key_directory;
 mod newest;
 mod predicate;
 mod within;
@@ -21,6 +22,7 @@ mod known_pieces;
 mod row_group;
 
 mod buckets;
+mod key_rows;
 mod strips;
 
 pub use buckets::{BucketSearch, GroupMemory};

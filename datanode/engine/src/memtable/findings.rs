@@ -123,7 +123,7 @@ impl Findings {
         earlier.is_some_and(|(earlier, _)| deletion.follows(earlier))
     }
 
-    fn range(&mut self, batch: &RecordBatch, column: usize) -> Option<(i64, i64)> {
+    pub fn range(&mut self, batch: &RecordBatch, column: usize) -> Option<(i64, i64)> {
         if let Some((_, range)) = self.ranges.iter().find(|(known, _)| *known == column) {
             return *range;
         }

@@ -10,12 +10,14 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::error::ArrowError;
 use meridian_proto::key_hash::Prehashed;
+use meridian_proto::schema::TableSchema;
 use meridian_proto::{TransactionId, Ts};
 
 use super::findings::Reading;
 use crate::deletion::{Candidates, Origin};
 use crate::deletion_list::Span;
 use crate::index::{Sought, hashes_of};
+use crate::keys::{SoughtKeys, combined, fingerprints_at};
 
 /// Rows that one reader adds to a hash table, about. It scans the others, since the shard cannot yield meanwhile.
 const ADDED_ROWS_MAX: usize = 128 << 10;
@@ -48,6 +50,8 @@ pub(super) struct LookUps {
 struct Table {
     /// Positions of the hashed columns.
     positions: Vec<usize>,
+    /// Whether the hashes are the fingerprints of a unique key, which also cover NULL and all types.
+    is_of_key: bool,
     chains: HashMap<u64, Chain, Prehashed>,
     /// For each row, the next one in its chain.
     next: Vec<u32>,
@@ -81,6 +85,17 @@ struct Search<'a, T, O> {
     tested: usize,
     /// Number of further rows that may be tested without being taken out of their chain.
     tests_left: usize,
+    /// Whether the reader has missed a row, or a tombstone of a row that it has found.
+    has_unseen: bool,
+}
+
+/// The result of a search for keys in memory.
+#[derive(Default)]
+pub struct MemoryMatches {
+    pub rows: Vec<RecordBatch>,
+    /// Whether a key has a row or a tombstone that the reader does not see.
+    pub has_unseen: bool,
+    pub tested: u64,
 }
 
 impl LookUps {
@@ -106,9 +121,10 @@ impl LookUps {
         let mut tables = self.tables.borrow_mut();
         let Some(table) = table_of(tables.entry(stage).or_default(), positions) else { return Ok(batches) };
         let before = table.bytes();
-        let (covered, rest) = batches.split_at(table.extend(batches));
+        let (covered, rest) = batches.split_at(table.extend(batches, reading.schema, ADDED_ROWS_MAX)?);
         let tests_left = TESTED_ROWS_MAX + 2 * hashes.len();
-        let mut search = Search { batches: covered, reading, origin, found: Vec::new(), tested: 0, tests_left };
+        let mut search =
+            Search { batches: covered, reading, origin, found: Vec::new(), tested: 0, tests_left, has_unseen: false };
         let searched = hashes.iter().try_for_each(|hash| table.search(*hash, &mut search));
         self.bytes.set(self.bytes.get() + table.bytes() - before);
         searched?;
@@ -117,6 +133,56 @@ impl LookUps {
         }
         reading.skipped.update(|skipped| skipped + table.next.len().saturating_sub(search.tested));
         search.gather(visible).map(|()| rest)
+    }
+
+    /// Adds about `rows_max` rows to a key's hash table, up to the last batch that may have a sought key. Returns the
+    /// number of added rows.
+    pub fn index_keys<T: Numbered>(
+        &self,
+        (stage, batches): (Option<TransactionId>, &[T]),
+        (keys, schema): (&SoughtKeys, &TableSchema),
+        may_have_key: impl Fn(&T) -> bool,
+        rows_max: usize,
+    ) -> Result<usize, ArrowError> {
+        let mut tables = self.tables.borrow_mut();
+        let known = key_table(tables.get_mut(&stage), keys).map_or(0, |table| table.next.len());
+        let covered = batches.partition_point(|rows| rows.end() <= known);
+        let Some(last) = batches[covered..].iter().rposition(may_have_key) else { return Ok(0) };
+        let tables = tables.entry(stage).or_default();
+        if key_table(Some(tables), keys).is_none() {
+            tables.push(Table { positions: keys.positions.clone(), is_of_key: true, ..Table::default() });
+        }
+        let table = key_table(Some(tables), keys).expect("the table was just added");
+        let before = table.bytes();
+        let extended = table.extend(&batches[..=covered + last], schema, rows_max);
+        self.bytes.set(self.bytes.get() + table.bytes() - before);
+        extended.map(|_| table.next.len() - known)
+    }
+
+    /// Adds the visible rows with these keys, among those that [`Self::index_keys`] has added.
+    pub fn find_keys<T: Numbered>(
+        &self,
+        (stage, batches): (Option<TransactionId>, &[T]),
+        (keys, reading): (&SoughtKeys, &Reading<'_>),
+        origin: impl Fn(&T, usize) -> Option<Origin>,
+        matches: &mut MemoryMatches,
+    ) -> Result<(), ArrowError> {
+        let mut tables = self.tables.borrow_mut();
+        let Some(table) = key_table(tables.get_mut(&stage), keys) else { return Ok(()) };
+        // A large batch may meet the write intents of hundreds of small writers.
+        let shared: Vec<u64> = match table.chains.len() < keys.fingerprints.len() {
+            true => table.chains.keys().copied().filter(|hash| keys.fingerprints.contains(hash)).collect(),
+            false => keys.fingerprints.iter().copied().filter(|hash| table.chains.contains_key(hash)).collect(),
+        };
+        let (before, tests_left) = (table.bytes(), usize::MAX);
+        let mut search =
+            Search { batches, reading, origin, found: Vec::new(), tested: 0, tests_left, has_unseen: false };
+        let searched = shared.into_iter().try_for_each(|hash| table.search(hash, &mut search));
+        self.bytes.set(self.bytes.get() + table.bytes() - before);
+        searched?;
+        matches.has_unseen |= search.has_unseen;
+        matches.tested += search.tested as u64;
+        search.gather(&mut matches.rows)
     }
 }
 
@@ -133,12 +199,12 @@ fn keys_of(sought: &Sought) -> (Vec<usize>, Vec<u64>) {
     (positions, hashes)
 }
 
-fn combined(all: u64, hash: u64) -> u64 {
-    all.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(hash)
+fn key_table<'a>(tables: Option<&'a mut Vec<Table>>, keys: &SoughtKeys) -> Option<&'a mut Table> {
+    tables?.iter_mut().find(|table| table.is_of_key && table.positions == keys.positions)
 }
 
 fn table_of(tables: &mut Vec<Table>, positions: Vec<usize>) -> Option<&mut Table> {
-    let at = tables.iter().position(|table| table.positions == positions).unwrap_or(tables.len());
+    let at = tables.iter().position(|table| !table.is_of_key && table.positions == positions).unwrap_or(tables.len());
     if at == tables.len() && at < TABLES_MAX {
         tables.push(Table { positions, ..Table::default() });
     }
@@ -152,26 +218,38 @@ impl Table {
             + self.deleted.capacity() * size_of::<Deleted>()
     }
 
-    /// Adds new rows. Returns the number of batches whose rows are all in the table.
-    fn extend(&mut self, batches: &[impl Numbered]) -> usize {
-        let rows_max = self.next.len() + ADDED_ROWS_MAX;
+    fn hashes(&self, rows: &RecordBatch, schema: &TableSchema) -> Result<Vec<u64>, ArrowError> {
+        if self.is_of_key {
+            return fingerprints_at(rows, schema, &self.positions);
+        }
+        let mut hashes = vec![0; rows.num_rows()];
+        for position in &self.positions {
+            let of_column = hashes_of(rows.column(*position)).expect("a column is sought only if its type has hashes");
+            hashes.iter_mut().zip(of_column).for_each(|(all, hash)| *all = combined(*all, hash));
+        }
+        Ok(hashes)
+    }
+
+    /// Adds about `added_max` new rows. Returns the number of batches whose rows are all in the table.
+    fn extend(
+        &mut self,
+        batches: &[impl Numbered],
+        schema: &TableSchema,
+        added_max: usize,
+    ) -> Result<usize, ArrowError> {
+        let rows_max = self.next.len().saturating_add(added_max);
         let mut covered = batches.partition_point(|rows| rows.end() <= self.next.len());
         while let Some(rows) = batches.get(covered).filter(|rows| rows.first() < rows_max) {
             let (known, count) = (self.next.len() - rows.first(), rows.end() - self.next.len());
-            let mut hashes = vec![0; count];
-            for position in &self.positions {
-                let of_column = hashes_of(&rows.batch().column(*position).slice(known, count));
-                let of_column = of_column.expect("a column is sought only if its type has hashes");
-                hashes.iter_mut().zip(of_column).for_each(|(all, hash)| *all = combined(*all, hash));
-            }
-            for hash in hashes {
+            let rest = (known > 0).then(|| rows.batch().slice(known, count));
+            for hash in self.hashes(rest.as_ref().unwrap_or(rows.batch()), schema)? {
                 let chain = self.chains.entry(hash).or_insert(Chain { row: END, deleted: END });
                 let row = self.next.len() as u32;
                 self.next.push(std::mem::replace(&mut chain.row, row));
             }
             covered += 1;
         }
-        covered
+        Ok(covered)
     }
 
     fn search<T: Numbered, O: Fn(&T, usize) -> Option<Origin>>(
@@ -214,13 +292,19 @@ impl<T: Numbered, O: Fn(&T, usize) -> Option<Origin>> Search<'_, T, O> {
         self.tested += 1;
         let Reading { view, deletions, schema, time, .. } = *self.reading;
         let rows = self.batch_of(number);
-        let Some(origin) = (self.origin)(rows, number - rows.first()) else { return Ok(None) };
+        let Some(origin) = (self.origin)(rows, number - rows.first()) else {
+            self.has_unseen = true;
+            return Ok(None);
+        };
         let mut hitting = Vec::new();
         if !deletions.is_empty() {
             let row = rows.batch().slice(number - rows.first(), 1);
             hitting = deletions.hitting(&Candidates::try_new(&row, schema, time)?.row(0, origin)?, Span::ALL);
         }
-        self.found.extend(hitting.iter().all(|deletion| !deletion.is_seen(view)).then_some(number));
+        if hitting.iter().all(|deletion| !deletion.is_seen(view)) {
+            self.found.push(number);
+            self.has_unseen |= !hitting.is_empty();
+        }
         Ok(hitting.iter().filter_map(|deletion| deletion.commit()).min())
     }
 

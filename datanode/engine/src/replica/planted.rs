@@ -47,6 +47,10 @@ pub enum Bug {
     UploadsCollected,
     /// R40: the objects that a purge has replaced on the primary alone count as garbage.
     PurgedObjectsCollected,
+    /// R46: the newest times of series start without those in the chunk's segments.
+    StoredTimesForgotten,
+    /// R46: a search for keys passes for the latest state although it has met a change that it does not see.
+    UnseenChangesIgnored,
 }
 
 /// Plants a bug in all replicas of this thread.

@@ -8,9 +8,11 @@ use meridian_proto::schema::{Column, TableSchema};
 use super::filter;
 use super::footer::{ArchivedFooterPlace, ArchivedFooterRowGroup};
 use super::reader::{PagePlace, SegmentReader, What};
+use super::zone::ArchivedZone;
 use crate::disk::DiskFile;
 use crate::error::EngineError;
 use crate::index::{Sought, has_hashes};
+use crate::keys::ColumnPoints;
 use crate::scan::Bound;
 
 impl<F: DiskFile> SegmentReader<F> {
@@ -58,10 +60,52 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok((true, bytes_read))
     }
 
+    /// Whether the zone maps and filters of a row group let all columns of some key pass.
+    pub(crate) async fn may_have_key(
+        &self,
+        row_group: usize,
+        columns: &[Column],
+        points: &[ColumnPoints],
+    ) -> Result<bool, EngineError> {
+        let pages = &self.footer().get().row_groups[row_group].pages;
+        let zoned = columns.iter().zip(points).filter_map(|(column, points)| {
+            let at = self.position_of(column.id).filter(|at| self.footer().columns()[*at].1 == column.sql_type)?;
+            Some((&pages[at].zone, points))
+        });
+        let zoned: Vec<_> = zoned.collect();
+        let candidates = zoned.iter().map(|(zone, points)| (keys_in_zone(zone, points), &points.unbounded));
+        let (inside, unbounded) = candidates
+            .min_by_key(|(inside, unbounded)| inside.len() + unbounded.len())
+            .unwrap_or((&points[0].sorted, &points[0].unbounded));
+        let is_in_zones = |key: &&usize| zoned.iter().all(|(zone, points)| zone.may_match(&points.bounds[**key]));
+        let mut keys = inside.iter().chain(unbounded).filter(is_in_zones).peekable();
+        if keys.peek().is_none() {
+            return Ok(false);
+        }
+        let filtered = columns.iter().zip(points).filter_map(|(column, points)| {
+            let what = What::Filter { row_group, column: column.id };
+            Some((PagePlace::of_bundle(&self.filters(column)?.1[row_group], what), points))
+        });
+        let filtered: Vec<_> = filtered.collect();
+        let stored = self.load(filtered.iter().map(|(place, _)| *place).collect(), true).await?;
+        let filters: Vec<_> = filtered.into_iter().map(|(place, points)| (stored.get(place), &points.hashes)).collect();
+        Ok(keys.any(|key| {
+            filters.iter().all(|(bits, hashes)| hashes[*key].is_none_or(|hash| filter::may_have(bits, hash)))
+        }))
+    }
+
     /// The column's position in the file and its filters, unless the file has it as another type.
     fn filters(&self, column: &Column) -> Option<(usize, &[ArchivedFooterPlace])> {
         let at = self.position_of(column.id)?;
         let places = self.footer().filters_of(at)?;
         (self.footer().columns()[at].1.arrow() == column.sql_type.arrow()).then_some((at, places))
     }
+}
+
+/// The keys whose closed bounds overlap a zone.
+fn keys_in_zone<'a>(zone: &ArchivedZone, points: &'a ColumnPoints) -> &'a [usize] {
+    let is_below = |key: &usize| points.bounds[*key].max.as_ref().is_some_and(|max| !zone.reaches_down_to(max));
+    let is_reached = |key: &usize| points.bounds[*key].min.as_ref().is_some_and(|min| zone.reaches_up_to(min));
+    let rest = &points.sorted[points.sorted.partition_point(is_below)..];
+    &rest[..rest.partition_point(is_reached)]
 }

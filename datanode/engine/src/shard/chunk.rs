@@ -13,7 +13,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, TableId};
+use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SchemaVersion, SegmentId, TableId};
 
 use super::due::Due;
 use super::hidden::ChunkDeletions;
@@ -25,6 +25,7 @@ use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::Sought;
+use crate::keys::SeriesTracker;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, Versions};
 use crate::memtable::{Frozen, Memtable, Reading};
@@ -80,6 +81,16 @@ pub struct ChunkState<D: Disk> {
     pub timers: ChunkTimers,
     /// Whether a rewrite has its turn. A tier record waits meanwhile, since it replaces all segments.
     pub is_rewritten: bool,
+    pub tracked_keys: Vec<TrackedKey>,
+}
+
+/// The newest times of a key's series. They hold while this replica appends all rows itself, with the same columns.
+pub struct TrackedKey {
+    pub valid_in: (Epoch, SchemaVersion),
+    /// Positions of the series columns, and of the time.
+    pub series: Vec<usize>,
+    pub time: usize,
+    pub tracker: SeriesTracker,
 }
 
 /// Facts about a chunk's folder.
@@ -207,6 +218,7 @@ impl<D: Disk> ChunkState<D> {
             },
             timers: ChunkTimers::default(),
             is_rewritten: false,
+            tracked_keys: Vec::new(),
         }
     }
 

@@ -100,7 +100,7 @@ impl<F: DiskFile> LiveSegment<F> {
         (0..rows.batch.num_rows()).map(is_left).collect()
     }
 
-    fn origin(&self, rows: &RowGroupRows, row: usize) -> Origin {
+    pub fn origin(&self, rows: &RowGroupRows, row: usize) -> Origin {
         match (self.run, &rows.commits) {
             (Some((transaction, first)), commands) => {
                 let command = commands.as_ref().map_or(first, |commands| CommandId(commands.get(row).0 as u32));

@@ -89,6 +89,11 @@ impl Pending {
         Some((batch?, bytes))
     }
 
+    /// The rows of each record; `None` for rows that this replica has not decoded.
+    pub fn batches(&self) -> impl Iterator<Item = Option<&RecordBatch>> {
+        self.rows.values().map(|(batch, _)| batch.as_ref())
+    }
+
     pub fn drop_rows_after(&mut self, lsn: Lsn) {
         self.bytes -= self.rows.split_off(&lsn.next()).values().map(|(_, bytes)| bytes).sum::<usize>();
     }

@@ -81,7 +81,7 @@ impl<D: Disk> Piece<D> {
 }
 
 /// The row groups that a binary search leaves; `None` unless the segment is sorted by a restricted column.
-fn by_key<F: DiskFile>(
+pub(super) fn by_key<F: DiskFile>(
     reader: &SegmentReader<F>,
     segment: &LiveSegment<F>,
     schema: &TableSchema,

@@ -88,6 +88,7 @@ impl<D: Disk> ChunkState<D> {
         let batch = decode_rows(&write.rows, &self.arrow)?;
         let added = AddedRows::encode(&batch, &write.rows, self.time_range(&batch));
         let step = self.replica.write(write, added)?;
+        self.note_newest_times(&batch);
         let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
         self.pending.hold_rows(self.replica.appended(), Some(batch), bytes);
         Ok(step)

@@ -338,6 +338,9 @@ impl World {
             self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found });
             Ok::<_, Refusal>(rows)
         };
+        if self.one_in(2) {
+            self.search_keys(primary, &scan, &own).await?;
+        }
         // Look-ups come first, since a whole scan leaves them no deletion to match.
         for _ in 0..self.random(3) {
             look(self.random_wanted()).await?;

@@ -37,6 +37,10 @@ pub enum Activity {
     /// A statement chose only some of several equal rows.
     SparedTwin,
     Read,
+    /// A search for keys has found rows, and has vouched that they are the latest.
+    KeyFound,
+    /// A search for keys has met a change that it did not see.
+    KeyChanged,
     /// The filter of an index has spared a look-up a row group.
     FilteredRowGroup,
     /// A replica got other indexes, which its old segments lack.

@@ -1,5 +1,5 @@
 //! Checks what a statement writes against the constraints of all affected tables. Keys are locked first, and then
-//! looked up at a new snapshot. So earlier writes of a key are visible, and no other transaction can write it before
+//! looked up in the latest state. So earlier writes of a key are visible, and no other transaction can write it before
 //! this one ends (R21).
 
 mod unique;
@@ -10,16 +10,15 @@ mod tombstones;
 mod row_triggers;
 mod foreign;
 mod upsert;
+mod conflicts;
 mod keys;
-mod stored;
 mod points;
 mod single;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, NullArray, RecordBatch, UInt32Array};
-use arrow::datatypes::UInt32Type;
+use arrow::array::{ArrayRef, RecordBatch};
 use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -29,24 +28,22 @@ use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
-use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::deferral::{Deferral, Modes};
 pub(crate) use self::foreign::has_references;
-pub(crate) use self::keys::{Admitted, Hashes, Watch};
+pub(crate) use self::keys::{Admitted, Watch};
 pub(crate) use self::points::Merging;
 pub(crate) use self::replaced::{Replaced, ReplacedFilter};
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_twins, splits_twins};
-use self::unique::RowKeys;
+pub(crate) use self::unique::Hashes;
 pub(crate) use self::upsert::Upsert;
 use super::after_events::{AfterEvent, enqueue};
 use super::executor::WriteExecutor;
 use super::routine_host::{PendingRows, RoutineHost};
 use crate::context::GatewayContext;
-use crate::dml::table_keys::keys_of;
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, start};
@@ -69,6 +66,10 @@ pub(crate) struct ConstraintChecker {
     pub environment: Arc<Environment>,
     /// Snapshot of a REPEATABLE READ transaction.
     kept_snapshot: Option<Ts>,
+    /// The snapshot of a statement that has just begun, which saves the first search for keys a round to the oracle.
+    pub recent_snapshot: Option<StatementSnapshot>,
+    /// Whether a search has found a stored row with a new row's key.
+    pub has_conflicts: bool,
     /// Referenced keys that were found, and are locked.
     pub referenced: Hashes,
     /// Deferred foreign keys of the open transaction; `None` without one.
@@ -119,6 +120,8 @@ impl WriteExecutor<'_> {
             cancel: cancel.clone(),
             environment: self.session.environment(),
             kept_snapshot: self.session.transaction.as_ref().and_then(|open| open.kept_snapshot()),
+            recent_snapshot: None,
+            has_conflicts: false,
             referenced: Hashes::default(),
             replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
             deferral: self.session.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
@@ -158,10 +161,14 @@ impl WriteExecutor<'_> {
 
 impl ConstraintChecker {
     pub(crate) async fn now(&self) -> Result<Now, SqlError> {
+        Ok(self.at(self.new_snapshot().await?))
+    }
+
+    async fn new_snapshot(&self) -> Result<StatementSnapshot, SqlError> {
         let cluster = &self.gateway.cluster;
         let (snapshot, version) = cancellable(&self.cancel, cluster.meta.timestamp(meta_deadline())).await?;
         let view = cancellable(&self.cancel, cluster.catalog.wait_for(version, meta_deadline())).await?;
-        Ok(self.at(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command }))
+        Ok(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command })
     }
 
     fn at(&self, snapshot: StatementSnapshot) -> Now {
@@ -190,34 +197,6 @@ impl ConstraintChecker {
         }
     }
 
-    /// Locks the hashes of rows, each in the chunk of its row. Returns true if the rows are known to be newer than
-    /// all of their chunk. Every key contains the time, so their keys are free then.
-    async fn lock_keys(
-        &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        hashes: &[RowKeys],
-    ) -> Result<bool, SqlError> {
-        if hashes.iter().flatten().all(Option::is_none) {
-            return Ok(false);
-        }
-        let (version, numbered) = (self.catalog.view.version(), numbered_keys(table, rows)?);
-        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, &numbered, version)).await?;
-        // All transactions lock chunks in the same order, which avoids most deadlocks.
-        parts.sort_by_key(|(chunk, _)| *chunk);
-        let mut are_newest = true;
-        for (chunk, part) in parts {
-            let numbers = part.column(rows.num_columns()).as_primitive::<UInt32Type>().values();
-            let exclusive =
-                hashes.iter().flat_map(|of| numbers.iter().filter_map(|row| Some(of[*row as usize]? as u64))).collect();
-            let time_min = time_min(table, &part).filter(|_| are_newest);
-            let lock = Lock { exclusive, wants_time_max: time_min.is_some(), ..Lock::default() };
-            let locked = cancellable(&self.cancel, self.writes.request_lock(chunk, lock, Ts(0), self.wait)).await?;
-            are_newest = time_min.zip(locked.time_max).is_some_and(|(new, known)| new > known);
-        }
-        Ok(are_newest)
-    }
-
     /// Makes schema changes wait for this transaction, as if it had staged these rows already.
     pub(crate) async fn announce(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
         let first = rows.slice(0, 1);
@@ -240,36 +219,15 @@ impl ConstraintChecker {
         if rows.num_rows() == 0 {
             return Ok(true);
         }
-        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await?;
-        parts.sort_by_key(|(chunk, _)| *chunk);
-        for (chunk, part) in parts {
+        let mut locks = Vec::new();
+        for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
             let ticket = if self.wait == LockWait::No { 0 } else { self.ticket };
             let mut lock = Lock { ticket, ..rows_to_lock(table, &part)? };
             if self.is_shared {
                 lock.shared = std::mem::take(&mut lock.exclusive);
             }
-            if !cancellable(&self.cancel, self.writes.lock(chunk, lock, snapshot.ts, self.wait)).await? {
-                return Ok(false);
-            }
+            locks.push((chunk, lock));
         }
-        Ok(true)
+        Ok(cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, snapshot.ts, self.wait))).await?.is_some())
     }
-}
-
-/// The earliest time of rows of a hypertable.
-fn time_min(table: &Table, rows: &RecordBatch) -> Option<i64> {
-    let position = table.schema.position_of(table.hypertable()?.time_column)?;
-    arrow::compute::min(&numbers_of_times(rows.column(position)).ok()?)
-}
-
-/// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, then the rows' numbers.
-fn numbered_keys(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
-    let key = keys_of(table).next().map_or(&[][..], |(constraint, _)| &constraint.columns);
-    let nothing: ArrayRef = Arc::new(NullArray::new(rows.num_rows()));
-    let numbers: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32));
-    let columns = table.schema.columns.iter().zip(rows.columns());
-    let columns = columns.map(|(column, values)| if key.contains(&column.id) { values } else { &nothing });
-    Ok(RecordBatch::try_from_iter_with_nullable(
-        columns.chain([&numbers]).map(|values| ("", Arc::clone(values), true)),
-    )?)
 }

@@ -75,6 +75,12 @@ impl WriteExecutor<'_> {
                 }
             }
         }
+        if insert.returning.is_none() {
+            self.take_written(&mut writer, insert, context).await?;
+            check(context.cancel)?;
+            // The last write may find conflicts, which change the count.
+            return Ok(Outcome::Done { tag: format!("INSERT 0 {}", self.finish(writer).await?) });
+        }
         let outcome = self.inserted(&mut writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.

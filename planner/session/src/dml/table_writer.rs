@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
+use meridian_proto::release::ClusterVersion;
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
@@ -32,6 +33,8 @@ pub(crate) struct TableWriter {
     pub returned: Option<Vec<RecordBatch>>,
     /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
     pub held: Vec<RecordBatch>,
+    /// The first batch of a statement that is its whole transaction. If no other follows, its write checks its keys.
+    unchecked: Option<RecordBatch>,
     /// Unchecked rows that wait until the number of their chunks is known.
     sparse: SparseRowBuffer,
     /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
@@ -68,6 +71,7 @@ impl TableWriter {
             returned: None,
             held: Vec::new(),
             sparse: SparseRowBuffer::default(),
+            unchecked: None,
             own: None,
             upsert,
             merging: None,
@@ -108,6 +112,7 @@ impl TableWriter {
         }
         if self.watch.is_none() {
             self.watch = checker.watch(&self.table)?;
+            checker.recent_snapshot = Some(self.snapshot.clone());
         }
         let Admitted { new, written, is_written } = match (&mut self.watch, &mut self.merging) {
             (Some(watch), Some(merging)) => Box::pin(checker.admit_points(watch, &self.table, &batch, merging)).await?,
@@ -133,11 +138,38 @@ impl WriteExecutor<'_> {
             return Box::pin(self.send_firing(writer, batch)).await;
         }
         self.renew(&mut writer.snapshot);
-        if batch.num_rows() > 0 {
-            self.send_held(writer, false).await?;
-            self.hold(writer, batch).await?;
+        if batch.num_rows() == 0 {
+            return Ok(());
         }
-        Ok(())
+        if let Some(first) = writer.unchecked.take() {
+            self.check_first(writer, first).await?;
+        } else if self.may_check_in_write(writer) {
+            writer.returned.iter_mut().for_each(|returned| returned.push(batch.clone()));
+            writer.unchecked = Some(batch);
+            return Ok(());
+        }
+        self.send_held(writer, false).await?;
+        self.hold(writer, batch).await
+    }
+
+    /// Whether the first batch can be written on the guess that its keys are free (R46). A wrong guess aborts the
+    /// transaction, which therefore must have done nothing else. RETURNING needs the outcome of ON CONFLICT earlier.
+    fn may_check_in_write(&self, writer: &TableWriter) -> bool {
+        self.session.transaction.is_none()
+            && writer.own.is_none()
+            && writer.merging.is_none()
+            && writer.checks_only_keys()
+            && keys_of(&writer.table).all(|(_, key)| key.is_plain())
+            && (writer.upsert.is_none() || (writer.returned.is_none() && self.session.has_free_upsert_keys))
+            && writer.snapshot.view.cluster_version() >= ClusterVersion::SECOND
+    }
+
+    /// Checks the batch that was set aside. RETURNING has its rows already.
+    async fn check_first(&mut self, writer: &mut TableWriter, first: RecordBatch) -> Result<(), SqlError> {
+        let returned = writer.returned.take();
+        let held = Box::pin(self.hold(writer, first)).await;
+        writer.returned = returned;
+        held
     }
 
     /// Like [`Self::send`], for one of many batches. [`Self::flush_buffered`] must follow the last one.
@@ -194,6 +226,9 @@ impl WriteExecutor<'_> {
             writer.admit(&mut checker, batch).await
         };
         let admitted = admitted.await;
+        if writer.upsert.is_some() {
+            self.session.has_free_upsert_keys = !checker.has_conflicts;
+        }
         writer.snapshot.command = checker.command;
         writer.own = self.give_back(checker);
         // Triggers drop rows and split batches, so the position of a refused row is unknown.
@@ -220,6 +255,14 @@ impl WriteExecutor<'_> {
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
     pub(crate) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
+        if let Some(rows) = writer.unchecked.take() {
+            let (own, count) = (self.session.gateway.begin(self.session.pid), rows.num_rows() as u64);
+            if Box::pin(own.insert_unique(&writer.table, rows.clone(), writer.snapshot.stamp())).await? {
+                self.session.gateway.activity.usage.note_rows(&writer.table, count, 0, 0);
+                return Ok(count);
+            }
+            self.check_first(&mut writer, rows).await?;
+        }
         self.send_held(&mut writer, self.session.transaction.is_none()).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;

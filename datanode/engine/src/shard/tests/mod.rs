@@ -6,6 +6,7 @@ mod corpora;
 mod deletions;
 mod faults;
 mod flushes;
+mod key_searches;
 mod keys;
 mod leaves;
 mod memory;

@@ -1,11 +1,10 @@
 //! Unique keys: new rows must differ from one another and from existing rows.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
-use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
-use futures::TryStreamExt;
+use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::plan::Planning;
@@ -13,18 +12,16 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{Prehashed, as_referenced};
 use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
-use super::unique::{RowKeys, UniqueKey};
+use super::conflicts::{KeyConflicts, KeyProbe, StoredMatches};
+use super::unique::{Hashes, RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{ConstraintChecker, Now, Upsert};
+use super::{ConstraintChecker, Upsert};
 use crate::dml::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
 /// others.
 const REMEMBERED_MAX: usize = 1 << 20;
-
-/// A set of keys by their hashes, which are not hashed again.
-pub(crate) type Hashes = HashSet<u128, Prehashed>;
 
 /// The result of checking new rows against the keys.
 pub(crate) struct Admitted {
@@ -56,13 +53,6 @@ pub(crate) struct Watch {
     seen: Vec<Hashes>,
 }
 
-/// Existing rows, found by the hashes of their keys.
-struct Holders {
-    /// The rows, if they were asked for.
-    rows: RecordBatch,
-    by_hash: HashMap<u128, usize, Prehashed>,
-}
-
 impl Watch {
     /// Starts to watch a table's keys; `None` if it has none.
     pub(crate) fn new(table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
@@ -84,7 +74,7 @@ impl Watch {
     fn judge(
         &self,
         hashes: &[RowKeys],
-        holders: &[Holders],
+        holders: &[StoredMatches],
         upsert: Option<&Upsert>,
         violated: impl Fn(&UniqueKey, usize) -> SqlError,
     ) -> Verdict {
@@ -129,6 +119,9 @@ impl Watch {
         upsert: Option<&Upsert>,
         format: &Format,
     ) -> Result<Admitted, SqlError> {
+        if self.remember_distinct(hashes) {
+            return Ok(Admitted { new: rows.clone(), written: rows.clone(), is_written: vec![true; rows.num_rows()] });
+        }
         let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
         verdict.error.map_or(Ok(()), Err)?;
         self.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
@@ -137,6 +130,32 @@ impl Watch {
             false => rows.clone(),
         };
         Ok(Admitted { written: new.clone(), new, is_written: verdict.is_new })
+    }
+
+    /// Notes the hashes if all are new to the statement, with one probe for each. Otherwise it notes none.
+    fn remember_distinct(&mut self, hashes: &[RowKeys]) -> bool {
+        let repeated = self.seen.iter_mut().zip(hashes).enumerate().find_map(|(key, (seen, hashes))| {
+            seen.reserve(hashes.len());
+            Some((key, hashes.iter().position(|hash| hash.is_some_and(|hash| !seen.insert(hash)))?))
+        });
+        let Some((key, row)) = repeated else { return true };
+        let noted = hashes[..key].iter().map(Vec::as_slice).chain([&hashes[key][..row]]);
+        for (seen, hashes) in self.seen.iter_mut().zip(noted) {
+            for hash in hashes.iter().flatten() {
+                seen.remove(hash);
+            }
+        }
+        false
+    }
+
+    pub(super) fn probes<'a>(
+        &'a self,
+        table: &'a Arc<Table>,
+        rows: &'a RecordBatch,
+        hashes: &'a [RowKeys],
+        needs_rows: bool,
+    ) -> Vec<KeyProbe<'a>> {
+        self.keys.iter().zip(hashes).map(|(key, hashes)| KeyProbe { table, key, rows, hashes, needs_rows }).collect()
     }
 
     /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
@@ -164,7 +183,7 @@ impl ConstraintChecker {
     /// Locks the keys of rows that will be admitted in several parts.
     pub(crate) async fn lock_ahead(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
         let Some(watch) = self.watch(table)? else { return Ok(()) };
-        self.lock_keys(table, rows, &watch.hashes(rows)?).await.map(drop)
+        self.lock_keys(table, rows, &watch.hashes(rows)?).await
     }
 
     /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the
@@ -181,10 +200,10 @@ impl ConstraintChecker {
         let Some(skipping) = upsert.filter(|upsert| looks_first && !upsert.changes_rows()) else {
             return self.admit_locked(watch, table, rows, upsert).await;
         };
-        let (now, mut is_absent) = (self.now().await?, vec![true; rows.num_rows()]);
+        let (now, mut is_absent) = (self.new_snapshot().await?, vec![true; rows.num_rows()]);
         for key in watch.keys.iter().filter(|key| skipping.arbiters.contains(&key.name)) {
             let hashes = key.hashes(rows)?;
-            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            let there = self.find_at(&now, KeyProbe { table, key, rows, hashes: &hashes, needs_rows: false }).await?;
             for (is_absent, hash) in is_absent.iter_mut().zip(hashes) {
                 *is_absent &= hash.is_none_or(|hash| !there.by_hash.contains_key(&hash));
             }
@@ -211,8 +230,8 @@ impl ConstraintChecker {
                 continue;
             }
             self.writes.settle().await?;
-            let now = self.now().await?;
-            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            let now = self.new_snapshot().await?;
+            let there = self.find_at(&now, KeyProbe { table, key, rows, hashes: &hashes, needs_rows: false }).await?;
             for hash in hashes.iter().flatten().filter(|hash| !there.by_hash.contains_key(*hash)) {
                 seen.remove(hash);
             }
@@ -228,13 +247,19 @@ impl ConstraintChecker {
         upsert: Option<&Upsert>,
     ) -> Result<Admitted, SqlError> {
         let hashes = watch.hashes(rows)?;
-        if self.lock_keys(table, rows, &hashes).await? {
+        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.kept_snapshot.is_some());
+        let mut of_all = Box::pin(self.lock_and_find(&watch.probes(table, rows, &hashes, needs_rows))).await?;
+        if of_all.is_none() {
             return watch.admit_free(table, rows, &hashes, upsert, &self.environment.format);
         }
         let mut admitted = Vec::new();
         let mut parts = vec![(rows.clone(), hashes)];
         while let Some((part, hashes)) = parts.pop().filter(|(part, _)| part.num_rows() > 0) {
-            if let Some(together) = self.admit_together(watch, table, &part, &hashes, upsert).await? {
+            let conflicts = match of_all.take() {
+                Some(conflicts) => conflicts,
+                None => self.find_now(&watch.probes(table, &part, &hashes, needs_rows)).await?,
+            };
+            if let Some(together) = self.admit_together(watch, table, &part, &hashes, conflicts, upsert).await? {
                 admitted.push(together);
                 continue;
             }
@@ -258,25 +283,23 @@ impl ConstraintChecker {
         table: &Arc<Table>,
         rows: &RecordBatch,
         hashes: &[RowKeys],
+        conflicts: KeyConflicts,
         upsert: Option<&Upsert>,
     ) -> Result<Option<Admitted>, SqlError> {
-        let (now, format) = (self.now().await?, Arc::clone(&self.environment.format));
-        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.kept_snapshot.is_some());
-        let mut holders = Vec::new();
-        for (key, hashes) in watch.keys.iter().zip(hashes) {
-            let there = self.holders_of(&now, table, key, rows, hashes, needs_rows).await?;
-            if upsert.is_some() {
-                self.check_visible(&now, table, key, rows, &there).await?;
+        let (KeyConflicts { by_key: holders, snapshot }, format) = (conflicts, Arc::clone(&self.environment.format));
+        let upsert_at = upsert.zip(snapshot.as_ref());
+        if let Some((_, snapshot)) = upsert_at {
+            for (probe, there) in watch.probes(table, rows, hashes, true).into_iter().zip(&holders) {
+                self.check_visible(snapshot, probe, there).await?;
             }
-            holders.push(there);
         }
         let verdict = watch.judge(hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
         let mut updated = None;
-        if let Some(upsert) = upsert.filter(|_| !verdict.held.is_empty()) {
+        if let Some((upsert, snapshot)) = upsert_at.filter(|_| !verdict.held.is_empty()) {
             let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
             if upsert.has_condition() {
                 // An open transaction may be changing the values that the condition reads.
-                self.lock_rows(table, &held, &now.snapshot).await?;
+                self.lock_rows(table, &held, snapshot).await?;
             }
             let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
             let (chosen, gone, changed) = upsert.apply(self, &held, &offered).await?;
@@ -284,16 +307,16 @@ impl ConstraintChecker {
             if rows.num_rows() > 1 && (repeats || watch.hashes(&gone)? != watch.hashes(&changed)?) {
                 return Ok(None);
             }
-            updated = Some((chosen, gone, changed));
+            updated = Some((chosen, gone, changed, snapshot));
         }
         verdict.error.map_or(Ok(()), Err)?;
         watch.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
         let is_new = BooleanArray::from(verdict.is_new.clone());
         let new = filter_record_batch(rows, &is_new)?;
-        let Some((chosen, gone, changed)) = updated else {
+        let Some((chosen, gone, changed, snapshot)) = updated else {
             return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
         };
-        let (passed, gone, changed) = self.fire_before(table, gone, changed, &now.snapshot).await?;
+        let (passed, gone, changed) = self.fire_before(table, gone, changed, snapshot).await?;
         let chosen: Vec<usize> = chosen
             .values()
             .set_indices()
@@ -301,7 +324,7 @@ impl ConstraintChecker {
             .filter_map(|(row, passes)| passes.then_some(row))
             .collect();
         watch.remember(table, &changed, &format)?;
-        Box::pin(self.apply(table, gone, changed.clone(), &now.snapshot)).await?;
+        Box::pin(self.apply(table, gone, changed.clone(), snapshot)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
@@ -311,68 +334,18 @@ impl ConstraintChecker {
 
     /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
     async fn check_visible(
-        &self,
-        now: &Now,
-        table: &Arc<Table>,
-        key: &UniqueKey,
-        rows: &RecordBatch,
-        there: &Holders,
+        &mut self,
+        now: &StatementSnapshot,
+        probe: KeyProbe<'_>,
+        there: &StoredMatches,
     ) -> Result<(), SqlError> {
-        let Some(snapshot) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
-        let hashes = key.hashes(rows)?;
-        let then = self
-            .holders_of(
-                &self.at(StatementSnapshot { ts: snapshot, ..now.snapshot.clone() }),
-                table,
-                key,
-                rows,
-                &hashes,
-                true,
-            )
-            .await?;
-        let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
-        if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {
+        let Some(ts) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
+        let then = self.find_at(&StatementSnapshot { ts, ..now.clone() }, probe).await?;
+        let row = |stored: &StoredMatches, hash: &u128| stored.by_hash.get(hash).map(|row| stored.rows.slice(*row, 1));
+        if there.by_hash.keys().any(|hash| row(there, hash) != row(&then, hash)) {
             return Err(SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update"));
         }
         Ok(())
-    }
-
-    /// The existing rows that have one of these keys.
-    async fn holders_of(
-        &self,
-        now: &Now,
-        table: &Arc<Table>,
-        key: &UniqueKey,
-        rows: &RecordBatch,
-        hashes: &[Option<u128>],
-        needs_rows: bool,
-    ) -> Result<Holders, SqlError> {
-        let has_key: BooleanArray = hashes.iter().map(|hash| Some(hash.is_some())).collect();
-        let (mut found, mut by_hash) = (Vec::new(), HashMap::default());
-        if has_key.true_count() > 0 {
-            let columns = key.positions.iter().map(|position| filter(rows.column(*position), &has_key));
-            let mut values = columns.collect::<Result<Vec<_>, _>>()?;
-            // Comparisons never find a NULL, so all rows are read.
-            if key.nulls_equal && values.iter().any(|values| values.null_count() > 0) {
-                values.clear();
-            }
-            let is_narrow = key.is_plain && !needs_rows;
-            let (mut batches, mut wanted) =
-                (self.search(now, table, &key.positions, &values, is_narrow)?, None::<Hashes>);
-            // Scattered keys make the search return most of the table. Only their own rows are kept.
-            while let Some(batch) = batches.try_next().await? {
-                let there = if is_narrow { key.hashes_of_values(batch.columns())? } else { key.hashes(&batch)? };
-                let mut is_wanted = |hash: u128| {
-                    wanted.get_or_insert_with(|| hashes.iter().flatten().copied().collect()).remove(&hash)
-                        && by_hash.insert(hash, by_hash.len()).is_none()
-                };
-                let kept: BooleanArray = there.into_iter().map(|hash| Some(hash.is_some_and(&mut is_wanted))).collect();
-                if needs_rows {
-                    found.push(filter_record_batch(&batch, &kept)?);
-                }
-            }
-        }
-        Ok(Holders { rows: concat_batches(rows.schema_ref(), &found)?, by_hash })
     }
 
     /// Locks the keys that a change adds to the table or takes from it. Transactions that want to reuse a deleted key,
@@ -396,7 +369,7 @@ impl ConstraintChecker {
             going.extend(referenced);
         }
         self.lock_keys(table, gone, &going).await?;
-        self.lock_keys(table, come, &coming).await.map(drop)
+        self.lock_keys(table, come, &coming).await
     }
 
     /// Checks the keys of changed rows. Keys that are new to the table must be free once the old rows are deleted.
@@ -428,9 +401,10 @@ impl ConstraintChecker {
             }
             let now = match &mut now {
                 Some(now) => now,
-                none => none.insert(self.now().await?),
+                none => none.insert(self.new_snapshot().await?),
             };
-            let there = self.holders_of(now, table, key, come, &hashes, false).await?;
+            let there =
+                self.find_at(now, KeyProbe { table, key, rows: come, hashes: &hashes, needs_rows: false }).await?;
             let is_taken = |hash: &Option<u128>| hash.is_some_and(|hash| there.by_hash.contains_key(&hash));
             if let Some(row) = hashes.iter().position(is_taken) {
                 return Err(key.violated(table, come, row, format));

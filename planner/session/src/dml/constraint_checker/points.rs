@@ -12,10 +12,11 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::Prehashed;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
+use super::ConstraintChecker;
 use super::keys::{Admitted, Watch};
 use super::unique::RowKeys;
-use super::{ConstraintChecker, Now};
 use crate::dml::rows::RowMaker;
+use crate::statement_snapshot::StatementSnapshot;
 
 /// How the rows of a statement meet known ones.
 pub(crate) struct Merging {
@@ -55,11 +56,10 @@ impl ConstraintChecker {
         // The lookup must find the transaction's earlier rows, which a trigger sends one at a time.
         self.writes.settle().await?;
         let offered_hashes = watch.hashes(rows)?;
-        let now = if self.lock_keys(table, rows, &offered_hashes).await? { None } else { Some(self.now().await?) };
-        let stored = match &now {
-            Some(now) => self.stored_like(now, watch, table, rows, &offered_hashes).await?,
-            None => rows.slice(0, 0),
-        };
+        let conflicts = self.lock_and_find(&watch.probes(table, rows, &offered_hashes, true)).await?;
+        // A stored row is there once for each of its keys that a new row has.
+        let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| &matches.rows);
+        let stored = concat_batches(rows.schema_ref(), stored)?;
         let (stored_count, mut hashes) = (stored.num_rows(), watch.hashes(&stored)?);
         hashes.iter_mut().zip(offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
         let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
@@ -68,10 +68,12 @@ impl ConstraintChecker {
         let violation =
             |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
         merging.refused = verdict.refused.iter().map(violation).collect();
-        if let Some(now) = now.filter(|_| !verdict.changed.is_empty()) {
+        if let Some(snapshot) =
+            conflicts.and_then(|conflicts| conflicts.snapshot).filter(|_| !verdict.changed.is_empty())
+        {
             let (gone, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
             let (gone, offered) = (rows_at(&all, gone)?, rows_at(&all, offered)?);
-            self.set_fields(&now, watch, table, gone, &offered, &merging.fields).await?;
+            self.set_fields(&snapshot, watch, table, gone, &offered, &merging.fields).await?;
         }
         let mut is_written = vec![false; rows.num_rows()];
         verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
@@ -81,7 +83,7 @@ impl ConstraintChecker {
 
     async fn set_fields(
         &mut self,
-        now: &Now,
+        snapshot: &StatementSnapshot,
         watch: &Watch,
         table: &Arc<Table>,
         gone: RecordBatch,
@@ -95,13 +97,13 @@ impl ConstraintChecker {
             let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
             maker.complete(&columns, gone.num_rows())?
         };
-        let (_, gone, come) = self.fire_before(table, gone, come, &now.snapshot).await?;
+        let (_, gone, come) = self.fire_before(table, gone, come, snapshot).await?;
         // The batch's new rows are not sent yet, so a changed key could not be checked against them.
         if watch.hashes(&gone)? != watch.hashes(&come)? {
             let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
             return Err(SqlError::new(UNIQUE_VIOLATION, message));
         }
-        Box::pin(self.apply(table, gone, come, &now.snapshot)).await
+        Box::pin(self.apply(table, gone, come, snapshot)).await
     }
 }
 

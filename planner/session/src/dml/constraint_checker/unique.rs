@@ -1,5 +1,6 @@
 //! A unique key, compiled: its values and hashes for given rows, and the error of its violation.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
@@ -14,13 +15,16 @@ use meridian_planner_logical::row_expressions::compile_key_part;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
-use meridian_proto::key_hash::key_hashes;
+use meridian_proto::key_hash::{Prehashed, key_hashes};
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use crate::dml::table_keys::check_one_spelling;
 
 /// The hash of each row's key; `None` for a row that the key does not cover.
 pub(super) type RowKeys = Vec<Option<u128>>;
+
+/// A set of keys by their hashes, which are not hashed again.
+pub(crate) type Hashes = HashSet<u128, Prehashed>;
 
 pub(super) struct UniqueKey {
     pub name: String,
@@ -29,6 +33,8 @@ pub(super) struct UniqueKey {
     pub positions: Vec<usize>,
     /// Whether those columns alone decide the hash.
     pub is_plain: bool,
+    /// Whether few rows share the values of those columns, so that a shard can search by them.
+    pub is_searchable: bool,
     seed: u64,
     parts: Vec<Part>,
     condition: Option<Arc<dyn PhysicalExpr>>,
@@ -54,6 +60,7 @@ impl UniqueKey {
         Ok(Self {
             name: constraint.name.clone(),
             nulls_equal: key.nulls_equal,
+            is_searchable: key.parts.is_empty() || (table.hypertable().is_some() && !positions.is_empty()),
             positions,
             is_plain: key.is_plain(),
             seed: constraint.oid.into(),

@@ -1,0 +1,154 @@
+//! Locks and key searches in many chunks, with one call to each node and all calls in parallel (R46).
+//!
+//! A round waits for no lock. If a chunk is busy, the locks of the later chunks are revoked, and are asked for again one
+//! chunk at a time. So transactions still wait in the order of chunks, and equal batches cannot deadlock.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::{ChunkId, NodeId, Refusal, Ts, wire};
+
+use super::locks::{Lock, LockWait};
+use super::{Inner, Patience, Route, Transaction, route};
+
+/// Size of the requests in one call, unless a single one is larger. A message may have ten times as much.
+const CALL_BYTES_MAX: usize = 8 << 20;
+/// Chunks of one call: half of the requests that a shard has at a time.
+const CALL_CHUNKS_MAX: usize = 512;
+
+type ChunkRequest = (ChunkId, wire::LockRequest);
+type Grant = (wire::LockResponse, Route);
+
+impl Transaction {
+    /// Whether all data nodes take parallel rounds and search keys (R43).
+    #[must_use]
+    pub fn shards_search_keys(&self) -> bool {
+        let view = self.inner.cluster.catalog.current();
+        view.cluster_version() >= ClusterVersion::SECOND
+            || view.data_nodes().all(|node| node.release.version >= ClusterVersion::SECOND)
+    }
+
+    /// Like [`Self::lock`], for several chunks. The answers are in the order of the chunks' ids. `None`: another
+    /// transaction holds some of the locks, and `wait` is `No`.
+    pub async fn lock_many(
+        &mut self,
+        mut locks: Vec<(ChunkId, Lock)>,
+        snapshot: Ts,
+        wait: LockWait,
+    ) -> Result<Option<Vec<wire::LockResponse>>, Refusal> {
+        locks.sort_by_key(|(chunk, _)| *chunk);
+        let requests = self.prepare_round(locks, snapshot).await?;
+        let is_parallel = requests.len() > 1 && self.shards_search_keys();
+        let mut responses = if is_parallel { self.lock_in_round(&requests).await } else { Vec::new() };
+        for (chunk, request) in requests.into_iter().skip(responses.len()) {
+            let response = self.wait_for_lock(chunk, request, wait).await?;
+            if !response.is_locked {
+                return Ok(None);
+            }
+            responses.push(response);
+        }
+        Ok(Some(responses))
+    }
+
+    /// Runs searches as reads at their snapshots, without locks.
+    pub async fn read_keys(
+        &mut self,
+        searches: Vec<(ChunkId, wire::KeySearch)>,
+    ) -> Result<Vec<wire::LockResponse>, Refusal> {
+        let as_read =
+            |search| Lock { search: Some(wire::KeySearch { is_snapshot_read: true, ..search }), ..Lock::default() };
+        let requests = self
+            .prepare_round(searches.into_iter().map(|(chunk, search)| (chunk, as_read(search))).collect(), Ts(0))
+            .await?;
+        let answers = if requests.len() > 1 { self.inner.ask_in_round(&requests, 0).await } else { vec![None] };
+        let mut responses = Vec::with_capacity(requests.len());
+        for ((chunk, request), answer) in requests.into_iter().zip(answers) {
+            responses.push(match answer {
+                Some((response, _)) => response,
+                None => self.inner.ask_for_lock(chunk, request).await?.0,
+            });
+        }
+        Ok(responses)
+    }
+
+    async fn prepare_round(&mut self, locks: Vec<(ChunkId, Lock)>, snapshot: Ts) -> Result<Vec<ChunkRequest>, Refusal> {
+        self.check_failed()?;
+        if self.has_late {
+            // A search must find the transaction's own rows.
+            let is_searched = |late: ChunkId| locks.iter().any(|(chunk, lock)| *chunk == late && lock.search.is_some());
+            self.inner.cluster.late.wait(self.id, is_searched).await?;
+        }
+        Ok(locks.into_iter().map(|(chunk, lock)| (chunk, self.lock_request(chunk, lock, snapshot))).collect())
+    }
+
+    /// Returns the answers before the first chunk that has not granted its locks.
+    async fn lock_in_round(&mut self, requests: &[ChunkRequest]) -> Vec<wire::LockResponse> {
+        self.held.round += 1;
+        requests.iter().for_each(|(chunk, _)| self.note_asked(*chunk));
+        let grants = self.inner.ask_in_round(requests, self.held.round).await.into_iter().map_while(|grant| grant);
+        let mut responses = Vec::with_capacity(requests.len());
+        for ((chunk, request), (response, route)) in requests.iter().zip(grants) {
+            self.inner.turns.note(request.ticket, *chunk, false);
+            self.note_granted(*chunk, request, route);
+            responses.push(response);
+        }
+        let revocation = |(chunk, request): &ChunkRequest| {
+            let nothing = Lock { ticket: request.ticket, ..Lock::default() };
+            (*chunk, wire::LockRequest { revokes: true, ..self.lock_request(*chunk, nothing, Ts(0)) })
+        };
+        let revocations: Vec<_> = requests.iter().skip(responses.len() + 1).map(revocation).collect();
+        // A lock that stays can at worst cause a deadlock, which is detected.
+        self.inner.ask_in_round(&revocations, self.held.round).await;
+        responses
+    }
+}
+
+impl Inner {
+    /// Sends each request once. Returns the answers of those that were granted.
+    async fn ask_in_round(&self, requests: &[ChunkRequest], round: u64) -> Vec<Option<Grant>> {
+        let (view, mut by_node) = (self.cluster.catalog.current(), BTreeMap::<NodeId, Vec<_>>::new());
+        for (index, (chunk, _)) in requests.iter().enumerate() {
+            if let Ok(to) = route(&view, *chunk) {
+                by_node.entry(to.node).or_default().push((index, to));
+            }
+        }
+        let calls: Vec<_> = by_node.values().map(|routed| self.ask_node(requests, routed, round)).collect();
+        let mut grants = vec![None; requests.len()];
+        join_all(calls).await.into_iter().flatten().for_each(|(index, grant)| grants[index] = Some(grant));
+        grants
+    }
+
+    /// `routed` has the indices and routes of one node's requests.
+    async fn ask_node(
+        &self,
+        requests: &[ChunkRequest],
+        mut routed: &[(usize, Route)],
+        round: u64,
+    ) -> Vec<(usize, Grant)> {
+        let mut grants = Vec::with_capacity(routed.len());
+        while let Some(&(first, Route { node, .. })) = routed.first() {
+            let (mut locks, mut bytes) = (Vec::new(), 0);
+            for (index, to) in routed.iter().take(CALL_CHUNKS_MAX) {
+                let request = &requests[*index].1;
+                bytes += prost::Message::encoded_len(request);
+                if bytes > CALL_BYTES_MAX && !locks.is_empty() {
+                    break;
+                }
+                locks.push(wire::LockRequest {
+                    chunk: Some(to.chunk),
+                    catalog_version: to.version.0,
+                    round,
+                    ..request.clone()
+                });
+            }
+            let (sent, rest) = routed.split_at(locks.len());
+            let call = self.cluster.lock_many(node, wire::LockManyRequest { locks }, Patience::statement().deadline);
+            let Ok(answer) = self.cluster.at_primary(node, requests[first].0, call).await else { break };
+            let granted = sent.iter().zip(answer.responses).filter(|(_, response)| response.is_locked);
+            grants.extend(granted.map(|((index, to), response)| (*index, (response, *to))));
+            routed = rest;
+        }
+        grants
+    }
+}

@@ -1,0 +1,146 @@
+//! A write that checks its own keys: its shard locks them, searches them and appends the rows in one job (R46).
+//! Anything but free keys refuses the write. Its gateway then starts over, with requests that can wait and explain.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::ArrayRef;
+use arrow::compute::filter;
+use meridian_engine::keys::distinct_locks;
+use meridian_engine::visibility::View;
+use meridian_engine::{KeySearch, Shard, Write, WriteMode};
+use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::key_hashes;
+use meridian_proto::rows::decode_rows;
+use meridian_proto::schema::Column;
+use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, wire};
+
+use crate::locks::{Locks, Releasing, Wanted, lost_locks};
+use crate::replica_roles::LocalChunk;
+use crate::usage::Usage;
+
+/// Longest search within a write. A write that outlasts its gateway's deadline would have an unknown outcome.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) struct KeyCheck {
+    keys: Vec<wire::LockedKey>,
+    table: Arc<Table>,
+    shard: ShardId,
+    locks: Arc<Locks>,
+    usage: Arc<Usage>,
+}
+
+/// The locks that a write has taken for its keys.
+pub(crate) enum KeyLocks {
+    None,
+    /// Locks of a write in one phase, which end with this value.
+    UntilAcknowledged {
+        _releasing: Releasing,
+    },
+    /// Locks of a write intent, which the gateway releases.
+    UntilResolved(Arc<Locks>, ChunkId, TransactionId),
+}
+
+impl KeyCheck {
+    pub fn new(keys: Vec<wire::LockedKey>, local: &LocalChunk, locks: &Arc<Locks>, usage: &Arc<Usage>) -> Self {
+        let (table, shard) = (Arc::clone(&local.table), local.shard.shard());
+        Self { keys, table, shard, locks: Arc::clone(locks), usage: Arc::clone(usage) }
+    }
+
+    /// Runs on the shard, right before the append. The result must live until the write is acknowledged.
+    pub async fn run(&self, shard: &Shard, write: &Write) -> Result<KeyLocks, Refusal> {
+        // R10: a repeated write would find its own rows.
+        if self.keys.is_empty() || shard.has_write(write)? {
+            return Ok(KeyLocks::None);
+        }
+        let Write { chunk, transaction, .. } = *write;
+        let (wanted, searches) = self.prepare(shard, write)?;
+        if !self.locks.try_acquire(chunk, transaction, &wanted, None) {
+            return Err(not_free());
+        }
+        let held = match write.mode {
+            _ if wanted.exclusive.is_empty() => return Ok(KeyLocks::None),
+            WriteMode::OnePhase => {
+                KeyLocks::UntilAcknowledged { _releasing: Releasing(Arc::clone(&self.locks), transaction) }
+            }
+            WriteMode::Stage { .. } => KeyLocks::UntilResolved(Arc::clone(&self.locks), chunk, transaction),
+        };
+        // The original of a repeated write may have been appended during the search.
+        let is_free = self.are_free(shard, &searches).await && self.locks.holds(chunk, transaction);
+        if is_free || shard.has_write(write)? { Ok(held) } else { Err(not_free()) }
+    }
+
+    fn prepare(&self, shard: &Shard, write: &Write) -> Result<(Wanted, Vec<KeySearch>), Refusal> {
+        let (asked, current) = (write.schema_version, self.table.schema.version);
+        if asked != current {
+            return Err(Refusal::SchemaVersion { asked, current });
+        }
+        let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, asked)?)?;
+        let (mut wanted, mut searches) = (Wanted::default(), Vec::new());
+        for key in &self.keys {
+            let (positions, columns) = key_columns(&self.table, &key.columns)?;
+            let mut values: Vec<ArrayRef> = positions.iter().map(|at| Arc::clone(rows.column(*at))).collect();
+            let typed: Vec<_> = values.iter().cloned().zip(columns.iter().map(|column| &column.sql_type)).collect();
+            let hashes = key_hashes(&typed, key.nulls_equal, key.seed).map_err(malformed)?;
+            let locks = distinct_locks(&hashes).ok_or_else(not_free)?;
+            if locks.len() < hashes.len() {
+                let has_key = hashes.iter().map(|hash| Some(hash.is_some())).collect();
+                values = values
+                    .iter()
+                    .map(|values| filter(values, &has_key))
+                    .collect::<Result<_, _>>()
+                    .map_err(malformed)?;
+            }
+            wanted.exclusive.extend(locks);
+            searches.push(KeySearch {
+                chunk: write.chunk,
+                epoch: write.epoch,
+                schema_version: asked,
+                // R4: the commit lies above this snapshot, but maybe not above a later deletion of the key.
+                view: View { snapshot: write.snapshot, ..View::default() },
+                is_fenced: false,
+                positions,
+                values,
+                wants_whole_rows: false,
+                bytes_max: 0,
+                duration_max: SEARCH_TIME_MAX,
+            });
+        }
+        Ok((wanted, searches))
+    }
+
+    async fn are_free(&self, shard: &Shard, searches: &[KeySearch]) -> bool {
+        for search in searches {
+            let Ok(matches) = shard.find_keys(search).await else { return false };
+            self.usage.note_key_search(self.shard, &self.table, matches.rows_scanned);
+            if matches.has_unseen || matches.is_partial || !matches.rows.is_empty() {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl KeyLocks {
+    /// R21: a write intent protects its locks only once it is acknowledged, so they must have lasted until then.
+    pub fn confirm(&self) -> Result<(), Refusal> {
+        match self {
+            Self::UntilResolved(locks, chunk, transaction) if !locks.holds(*chunk, *transaction) => Err(lost_locks()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The columns that a request names by their positions.
+pub(crate) fn key_columns<'a>(table: &'a Table, positions: &[u32]) -> Result<(Vec<usize>, Vec<&'a Column>), Refusal> {
+    let columns = positions.iter().map(|at| Some((*at as usize, table.schema.columns.get(*at as usize)?)));
+    columns.collect::<Option<_>>().ok_or_else(|| malformed("no such column"))
+}
+
+pub(crate) fn malformed(reason: impl std::fmt::Display) -> Refusal {
+    Refusal::Protocol(format!("could not check a key: {reason}"))
+}
+
+fn not_free() -> Refusal {
+    Refusal::Aborted("a key of its rows is locked or taken".to_owned())
+}

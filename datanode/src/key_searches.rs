@@ -1,0 +1,117 @@
+//! Searches for keys that come with a request for locks, and return the conflicting rows (R46).
+
+use std::time::Duration;
+
+use arrow::compute::concat_batches;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use meridian_engine::visibility::View;
+use meridian_engine::{Answer, KeyMatches, KeySearch, Shard};
+use meridian_proto::rows::{decode_rows, encode_rows, nullable_schema};
+use meridian_proto::{CommandId, Refusal, SchemaVersion, TransactionId, Ts, wire};
+
+use crate::bridge::Lane;
+use crate::key_checks::{key_columns, malformed};
+use crate::replica_roles::LocalChunk;
+use crate::request::ChunkRef;
+use crate::service::{Heard, Inner};
+
+/// Size of the rows in one answer: less than half of the longest message.
+pub(crate) const FOUND_BYTES_MAX: usize = 32 << 20;
+/// Longest search, within the gateway's deadline of 15 seconds. The gateway then asks for fewer keys.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl Inner {
+    pub(crate) async fn search_keys(
+        &self,
+        local: &LocalChunk,
+        transaction: TransactionId,
+        search: &wire::KeySearch,
+        bytes_max: usize,
+    ) -> Result<wire::KeyMatches, Refusal> {
+        let (asked, current) = (SchemaVersion(search.schema_version), local.table.schema.version);
+        if asked != current {
+            return Err(Refusal::SchemaVersion { asked, current });
+        }
+        self.roles.check_snapshot(Ts(search.snapshot.unwrap_or(0))).await?;
+        let own = Some((transaction, CommandId(search.command)));
+        let view = View { snapshot: Ts(search.snapshot.unwrap_or(u64::MAX)), own, ..View::default() };
+        let each = search
+            .keys
+            .iter()
+            .map(|keys| self.rows_with_keys(local, search, keys, &view, bytes_max / search.keys.len()));
+        let rows: Option<Vec<Bytes>> = match try_join_all(each).await {
+            // The gateway repeats the search at a new snapshot.
+            Err(Refusal::Snapshot { .. }) if !search.is_snapshot_read => None,
+            Err(Refusal::Corruption(damage)) if self.healer.heal_for_scan(&local.shard, &[reference(local)]).await => {
+                return Err(Refusal::Unavailable(format!("another replica takes over, since {damage}")));
+            }
+            found => found?.into_iter().collect(),
+        };
+        Ok(wire::KeyMatches { is_conclusive: rows.is_some(), rows: rows.unwrap_or_default() })
+    }
+
+    /// The encoded matches of one key; `None` if the search is inconclusive.
+    async fn rows_with_keys(
+        &self,
+        local: &LocalChunk,
+        search: &wire::KeySearch,
+        keys: &wire::SoughtKeys,
+        view: &View,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, Refusal> {
+        let (positions, columns) = key_columns(&local.table, &keys.columns)?;
+        let values = decode_rows(&keys.values, &nullable_schema(columns))?;
+        let search_in = |view: View| KeySearch {
+            chunk: local.chunk.id,
+            epoch: local.chunk.epoch,
+            schema_version: local.table.schema.version,
+            view,
+            is_fenced: search.snapshot.is_some(),
+            positions: positions.clone(),
+            values: values.columns().to_vec(),
+            wants_whole_rows: keys.wants_whole_rows,
+            bytes_max,
+            duration_max: SEARCH_TIME_MAX,
+        };
+        let mut matches = self.find_keys(local, search_in(view.clone())).await?;
+        if matches.has_unseen {
+            if !search.is_snapshot_read || search.snapshot.is_none() {
+                return Ok(None);
+            }
+            matches = self.find_keys(local, search_in(self.with_outcomes(local, view).await?)).await?;
+        }
+        if matches.is_partial || matches.rows.is_empty() {
+            return Ok((!matches.is_partial).then(Bytes::new));
+        }
+        let schema = if keys.wants_whole_rows { nullable_schema(&local.table.schema.columns) } else { values.schema() };
+        Ok(Some(encode_rows(&concat_batches(&schema, &matches.rows).map_err(malformed)?)?))
+    }
+
+    async fn find_keys(&self, local: &LocalChunk, search: KeySearch) -> Result<KeyMatches, Refusal> {
+        let find = move |shard: Shard| async move { shard.find_keys(&search).await };
+        let matches = local.shard.call(Lane::Write, find).await?;
+        self.usage.note_key_search(local.shard.shard(), &local.table, matches.rows_scanned);
+        Ok(matches)
+    }
+
+    /// The view with the commits of the chunk's foreign write intents (R12).
+    async fn with_outcomes(&self, local: &LocalChunk, view: &View) -> Result<View, Refusal> {
+        let (chunk, snapshot) = (reference(local), view.snapshot);
+        let list = move |shard: Shard| async move { shard.begin_read(chunk.chunk, chunk.epoch, snapshot).await };
+        let mut intents = local.shard.call(Lane::Write, list).await?;
+        intents.retain(|(transaction, _)| view.own.is_none_or(|(own, _)| own != *transaction));
+        let commits = intents.into_iter().map(|(transaction, holder)| async move {
+            match self.ask_about_stage(&local.shard, &[chunk], (transaction, holder), snapshot).await? {
+                Heard::Outcome(Answer::Committed { commit, .. }) => Ok(Some((transaction, commit))),
+                Heard::Outcome(_) => Ok(None),
+                Heard::HolderGone => self.presume_aborted(&local.shard, chunk, transaction).await.map(|_| None),
+            }
+        });
+        Ok(View { resolved: try_join_all(commits).await?.into_iter().flatten().collect(), ..view.clone() })
+    }
+}
+
+fn reference(local: &LocalChunk) -> ChunkRef {
+    ChunkRef { chunk: local.chunk.id, epoch: local.chunk.epoch }
+}
