@@ -228,6 +228,7 @@ impl Lab {
             mode: Some(wire::write_request::Mode::OnePhase(wire::OnePhase::default())),
             rows: encode_rows(rows).unwrap(),
             deleted: None,
+            unique_keys: Vec::new(),
             has_locks: false,
             portion: None,
             lock: None,

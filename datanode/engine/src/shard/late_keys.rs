@@ -21,6 +21,9 @@ impl<D: Disk> ChunkState<D> {
         positions: &[usize],
         values: &[ArrayRef],
     ) -> Result<Option<SoughtKeys>, ArrowError> {
+        if values[0].is_empty() {
+            return Ok(None);
+        }
         let schema = std::sync::Arc::clone(&self.schema);
         let time_part = positions.iter().position(|position| Some(schema.columns[*position].id) == self.sort.time);
         let Some(time_part) = time_part.filter(|part| values[*part].null_count() == 0) else {
