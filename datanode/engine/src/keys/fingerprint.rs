@@ -32,8 +32,9 @@ pub fn fingerprints_at(rows: &RecordBatch, schema: &TableSchema, positions: &[us
     fingerprints(positions.iter().map(|at| (rows.column(*at), &schema.columns[*at].sql_type)), rows.num_rows())
 }
 
+/// The hashes of a chunk's space key share their top bits, which chose the slot. The product spreads them again.
 pub fn combined(all: u64, hash: u64) -> u64 {
-    all.wrapping_mul(SPREAD).wrapping_add(hash)
+    all.wrapping_add(hash).wrapping_mul(SPREAD)
 }
 
 /// Half of a fingerprint as the key of a prehashed map, which also uses the top bits.
@@ -62,4 +63,21 @@ fn column_hashes(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<u64>, Arro
         (!nulls.inner()).set_indices().for_each(|row| hashes[row] = NULL_HASH);
     }
     Ok(hashes)
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::Int64Array;
+    use meridian_proto::slot::{cell_of, hash_array};
+
+    use super::*;
+
+    #[test]
+    fn the_series_of_one_slot_spread_over_a_whole_hash_table() {
+        let devices: ArrayRef = std::sync::Arc::new(Int64Array::from_iter_values(0..16_000));
+        let slots = hash_array(devices.as_ref(), &SqlType::Int8).unwrap();
+        let series = fingerprints([(&devices, &SqlType::Int8)], devices.len()).unwrap();
+        let of_slot = slots.into_iter().zip(series).filter(|(hash, _)| cell_of(*hash, 16) == 3);
+        assert_eq!(of_slot.map(|(_, series)| series >> 60).collect::<HashSet<_>>().len(), 16);
+    }
 }
