@@ -14,7 +14,7 @@ use crate::index::hash_of;
 use crate::scan::{Bound, Value};
 
 pub struct ColumnPoints {
-    /// For each key, the range of all stored forms of its value. It is open for NULL, and where those forms are unknown.
+    /// For each key, the range of all stored forms of its value. It is open for NULL, and for unknown forms.
     pub bounds: Vec<Bound>,
     /// For each key, the hash that a filter has for its value.
     pub hashes: Vec<Option<u64>>,

@@ -168,7 +168,7 @@ impl<D: Disk> ChunkState<D> {
         Ok(KeyMatches { rows: found.rows, has_unseen: found.has_unseen, is_partial: false, rows_scanned: found.tested })
     }
 
-    /// Whether an unacknowledged record may have one of the keys. Its gateway may have given up, and released the locks.
+    /// Whether an unacknowledged record may have one of the keys. Its gateway may have released the locks already.
     fn has_pending(&self, keys: &SoughtKeys) -> Result<bool, ArrowError> {
         for rows in self.pending.batches() {
             let Some(rows) = rows else { return Ok(true) };
@@ -197,7 +197,7 @@ impl<D: Disk> SegmentSearch<'_, D> {
         for segment in segments {
             self.search_segment(segment).await?;
         }
-        // Without a fence, an update may have committed meanwhile: its tombstone was seen here, and its new row was not.
+        // Without a fence, an update may have committed meanwhile: its tombstone was seen here, but not its new row.
         self.matches.has_unseen |= !self.search.is_fenced && self.has_deleted && position() != started_at;
         Ok(KeyMatches { is_partial: self.bytes > self.search.bytes_max, ..self.matches })
     }
