@@ -80,6 +80,12 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<Outcome, SqlError> {
+        if insert.returning.is_none() {
+            self.take_written(&mut writer, insert, context).await?;
+            check(context.cancel)?;
+            // The last write may find conflicts, which change the count.
+            return Ok(Outcome::Done { tag: format!("INSERT 0 {}", self.finish(writer).await?) });
+        }
         let outcome = self.inserted(&mut writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
