@@ -294,8 +294,7 @@ impl Found {
 
 /// The hashes of rows whose first columns are the table's.
 fn hashes_of(table: &Table, rows: &RecordBatch) -> Result<Vec<u128>, Refusal> {
-    let columns = table.schema.columns.iter().map(|column| column.id).zip(rows.columns());
-    row_hashes(columns, rows.num_rows()).map_err(malformed)
+    row_hashes(&table.schema.columns, rows.columns(), rows.num_rows()).map_err(malformed)
 }
 
 fn project(rows: &RecordBatch, positions: &[u32]) -> Result<RecordBatch, Refusal> {

@@ -42,7 +42,7 @@ impl Inner {
 
     async fn copy_into(&self, name: &str, like: &Table, batches: Vec<RecordBatch>) -> Result<(), Refusal> {
         let deadline = Instant::now() + STEP_WAIT;
-        let free = |column: &Column| Column { not_null: false, default: None, ..column.clone() };
+        let free = |column: &Column| Column { not_null: false, default: None, missing: None, ..column.clone() };
         let create = CreateTable {
             namespace: like.namespace.clone(),
             name: name.to_owned(),

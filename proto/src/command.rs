@@ -205,7 +205,20 @@ impl Command {
             {
                 ClusterVersion::SECOND
             }
+            _ if self.has_missing_values() => ClusterVersion::SECOND,
             _ => ClusterVersion::NONE,
+        }
+    }
+
+    fn has_missing_values(&self) -> bool {
+        let any = |columns: &[Column]| columns.iter().any(|column| column.missing.is_some());
+        match self {
+            Self::AlterTable { table, .. } => any(&table.schema.columns),
+            Self::Workspace { step: WorkspaceStep::Claim(claim), .. } => any(&claim.schema.columns),
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+                tables.iter().any(|table| any(&table.schema.columns))
+            }
+            _ => false,
         }
     }
 }

@@ -9,7 +9,8 @@
 //! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
 //! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
-//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories.
+//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has
+//! the value of an added column in older rows.
 
 pub mod bytea;
 pub mod calendar;
@@ -24,6 +25,8 @@ pub mod modifier;
 pub mod refusal;
 pub mod release;
 pub mod uuidv7;
+pub mod rows;
+pub mod missing;
 pub mod schema;
 pub mod compression;
 pub mod constraint;
@@ -48,7 +51,6 @@ pub mod frame;
 pub mod key_hash;
 pub mod leaf;
 pub mod row_hash;
-pub mod rows;
 pub mod slot;
 pub mod zone;
 pub mod durations;

@@ -1,8 +1,8 @@
 //! Identifies rows by their values. A change names a row by a 128-bit hash of all its columns. Positions would not do:
 //! they differ between copies, and change when files are rewritten.
 //!
-//! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, so a
-//! row keeps its hash when a column is added.
+//! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, and the
+//! hash of each column's missing value is subtracted. So a row keeps its hash when a column is added.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, make_array};
 use arrow::compute::cast;
@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType, Int64Type, TimeUnit, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::ids::ColumnId;
+use crate::schema::Column;
 use crate::uuidv7::Uuid;
 
 /// Hash of a NULL within a list.
@@ -21,13 +21,16 @@ const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
 #[error("rows with values of type {0} have no hash")]
 pub struct NoHash(DataType);
 
-/// The hash of each row. `columns` are all columns of the table, in any order.
-pub fn row_hashes<'a>(
-    columns: impl IntoIterator<Item = (ColumnId, &'a ArrayRef)>,
-    rows: usize,
-) -> Result<Vec<u128>, NoHash> {
-    let mut hashes = vec![0_u128; rows];
-    for (id, column) in columns {
+/// The hash of each row. `columns` are all columns of the table, and `arrays` begin with their values.
+pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Result<Vec<u128>, NoHash> {
+    let mut start = 0_u128;
+    for Column { id, missing, .. } in columns {
+        if let Some(missing) = missing {
+            each_value(missing.array(), u64::from(id.0), &mut |_, hash| start = start.wrapping_sub(hash))?;
+        }
+    }
+    let mut hashes = vec![start; rows];
+    for (Column { id, .. }, column) in columns.iter().zip(arrays) {
         let nulls = column.logical_nulls();
         let mut add = |row: usize, hash: u128| {
             if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
@@ -121,6 +124,8 @@ mod tests {
     use arrow::datatypes::Int32Type;
 
     use super::*;
+    use crate::missing::MissingValue;
+    use crate::{ColumnId, SqlType};
 
     fn columns() -> Vec<ArrayRef> {
         let lists = [Some(vec![Some(1), None]), None, Some(vec![]), Some(vec![None, Some(1)])];
@@ -135,9 +140,24 @@ mod tests {
         ]
     }
 
+    /// Hashes depend on the ids and missing values of columns, and not on their SQL types.
+    fn definitions(count: usize) -> Vec<Column> {
+        let column = |id| Column { id: ColumnId(id), name: String::new(), sql_type: SqlType::Int4, not_null: false, default: None, modifier: None, missing: None };
+        (1..).map(column).take(count).collect()
+    }
+
     fn hashes(columns: &[ArrayRef]) -> Vec<u128> {
-        let named = columns.iter().enumerate().map(|(index, column)| (ColumnId(index as u16 + 1), column));
-        row_hashes(named, columns[0].len()).unwrap()
+        row_hashes(&definitions(columns.len()), columns, columns[0].len()).unwrap()
+    }
+
+    #[test]
+    fn only_rows_with_the_missing_value_keep_their_hashes() {
+        let added: ArrayRef = Arc::new(Int32Array::from(vec![Some(7), None, Some(8), Some(7)]));
+        let mut wider = definitions(columns().len() + 1);
+        wider.last_mut().unwrap().missing = MissingValue::of_array(&added, &SqlType::Int4);
+        let after = row_hashes(&wider, &[columns(), vec![added]].concat(), 4).unwrap();
+        let kept: Vec<_> = hashes(&columns()).iter().zip(&after).map(|(before, after)| before == after).collect();
+        assert_eq!(kept, [true, false, false, true]);
     }
 
     #[test]

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use arrow::array::{ArrayRef, new_null_array};
 use arrow::datatypes::{Field, Schema, SchemaRef};
+use arrow::error::ArrowError;
 
 use crate::ids::{ColumnId, SchemaVersion};
+use crate::missing::MissingValue;
 use crate::modifier::{ARRAY_OID_BIT, Modifier};
 use crate::types::SqlType;
 
@@ -20,6 +23,8 @@ pub struct Column {
     /// SQL text of the DEFAULT expression. The gateway evaluates it for each row without a value for the column.
     pub default: Option<String>,
     pub modifier: Option<Modifier>,
+    /// The value in rows that were stored before the column was added; `None` for NULL.
+    pub missing: Option<MissingValue>,
 }
 
 impl Column {
@@ -30,6 +35,14 @@ impl Column {
         match self.modifier {
             Some(modifier) => modifier.mark(field),
             None => field,
+        }
+    }
+
+    /// The column's values in rows that were stored without it.
+    pub fn missing_values(&self, rows: usize) -> Result<ArrayRef, ArrowError> {
+        match &self.missing {
+            Some(missing) => missing.repeat(rows),
+            None => Ok(new_null_array(&self.sql_type.arrow(), rows)),
         }
     }
 

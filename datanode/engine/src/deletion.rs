@@ -169,7 +169,8 @@ pub struct Candidate {
 
 /// Rows of a batch, prepared to be matched with deletions. Their hashes are computed only when first needed.
 pub struct Candidates<'a> {
-    columns: Vec<(ColumnId, &'a ArrayRef)>,
+    schema: &'a TableSchema,
+    columns: &'a [ArrayRef],
     rows: usize,
     times: Option<Int64Array>,
     hashes: Vec<u128>,
@@ -180,11 +181,10 @@ pub struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     /// `time`: the column that the time ranges of deletions refer to.
-    pub fn try_new(batch: &'a RecordBatch, schema: &TableSchema, time: Option<ColumnId>) -> Result<Self, ArrowError> {
-        let columns: Vec<_> = schema.columns.iter().map(|column| column.id).zip(batch.columns()).collect();
-        let times =
-            columns.iter().find(|(id, _)| Some(*id) == time).map(|(_, column)| numbers_of_times(column)).transpose()?;
-        Ok(Self { columns, rows: batch.num_rows(), times, hashes: Vec::new(), sorted: Vec::new(), passes: 0 })
+    pub fn try_new(batch: &'a RecordBatch, schema: &'a TableSchema, time: Option<ColumnId>) -> Result<Self, ArrowError> {
+        let columns = batch.columns();
+        let times = time.and_then(|time| columns.get(schema.position_of(time)?)).map(numbers_of_times).transpose()?;
+        Ok(Self { schema, columns, rows: batch.num_rows(), times, hashes: Vec::new(), sorted: Vec::new(), passes: 0 })
     }
 
     /// The rows that the deletion names and its statement saw.
@@ -215,7 +215,7 @@ impl<'a> Candidates<'a> {
 
     pub fn hashes(&mut self) -> Result<&[u128], ArrowError> {
         if self.hashes.is_empty() {
-            self.hashes = row_hashes(self.columns.iter().copied(), self.rows)
+            self.hashes = row_hashes(&self.schema.columns, self.columns, self.rows)
                 .map_err(|error| ArrowError::ComputeError(error.to_string()))?;
         }
         Ok(&self.hashes)

@@ -2,6 +2,7 @@
 //! append takes constant time; a flush sorts them. Only acknowledged rows are here, so that a reader never sees rows
 //! that a crash or a failover can take away.
 
+mod convert;
 mod findings;
 mod look_up;
 pub mod sort;
@@ -10,13 +11,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{BooleanArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{concat_batches, filter_record_batch};
 use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
+use self::convert::SchemaConversion;
 use self::findings::Findings;
 pub use self::findings::Reading;
 use self::look_up::{LookUps, Numbered};
@@ -437,12 +439,15 @@ impl Contents {
 
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
         self.look_ups = LookUps::default();
+        let staged = self.stages.values().flatten().map(|rows| rows.batch.num_rows());
+        let rows_max = self.committed.iter().map(|rows| rows.batch.num_rows()).chain(staged).max();
+        let conversion = SchemaConversion::try_new(from, to, rows_max.unwrap_or(0))?;
         for rows in &mut self.committed {
-            rows.batch = to_schema(&rows.batch, from, to)?;
+            rows.batch = conversion.apply(&rows.batch)?;
             rows.findings.take();
         }
         for staged in self.stages.values_mut().flatten() {
-            staged.batch = to_schema(&staged.batch, from, to)?;
+            staged.batch = conversion.apply(&staged.batch)?;
             staged.findings.take();
         }
         Ok(())
@@ -452,31 +457,6 @@ impl Contents {
 /// Columns of a batch; with none, the row count alone.
 fn project(batch: &RecordBatch, columns: &[usize]) -> Result<RecordBatch, ArrowError> {
     batch.project(columns)
-}
-
-/// The same rows under another version of the table's schema: columns are found by their ids, new ones are NULL.
-pub fn to_schema(batch: &RecordBatch, from: &TableSchema, to: &TableSchema) -> Result<RecordBatch, ArrowError> {
-    let rows = batch.num_rows();
-    let columns: Vec<ArrayRef> = to
-        .columns
-        .iter()
-        .map(|column| match from.position_of(column.id) {
-            Some(position) if *batch.column(position).data_type() == column.sql_type.arrow() => {
-                Ok(batch.column(position).clone())
-            }
-            Some(position) => arrow::compute::cast(batch.column(position), &column.sql_type.arrow()),
-            None => Ok(new_null_array(&column.sql_type.arrow(), rows)),
-        })
-        .collect::<Result<_, _>>()?;
-    // Rows from before the column became NOT NULL may have NULLs in it.
-    let fields: Vec<_> = to
-        .columns
-        .iter()
-        .zip(&columns)
-        .map(|(column, array)| column.sql_type.field(&column.name, !column.not_null || array.null_count() > 0))
-        .collect();
-    let schema = std::sync::Arc::new(arrow::datatypes::Schema::new(fields));
-    RecordBatch::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A chunk's description as files contain it: rkyv types with a version in their name, never changed in place. Column
 //! types are stored as SQL text, which `proto` parses back.
 
+use meridian_proto::missing::MissingValue;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, ProducerId, SchemaVersion, SegmentId, Sequence, SqlType, TransactionId};
 use rkyv::rancor;
@@ -10,6 +11,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::objects::is_object;
 use crate::order::{OrderColumn, RowOrder};
 use crate::scan::SortKey;
+
+/// Separates a column's type from the hex digits of its missing value. A release without missing values refuses such a
+/// type, so it never reads NULL instead.
+const MISSING_MARKER: &str = " missing ";
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SchemaV1 {
@@ -21,6 +26,7 @@ pub struct SchemaV1 {
 pub struct ColumnV1 {
     pub id: u16,
     pub name: String,
+    /// The name of the type, and the missing value if the column has one.
     pub sql_type: String,
     pub not_null: bool,
     pub default: Option<String>,
@@ -134,7 +140,7 @@ impl From<&TableSchema> for SchemaV1 {
         let columns = schema.columns.iter().map(|column| ColumnV1 {
             id: column.id.0,
             name: column.name.clone(),
-            sql_type: column.sql_type.stored_name(),
+            sql_type: stored_type(column),
             not_null: column.not_null,
             default: column.default.clone(),
         });
@@ -147,17 +153,35 @@ impl SchemaV1 {
     #[must_use]
     pub fn schema(&self) -> Option<TableSchema> {
         let columns = self.columns.iter().map(|column| {
+            let (sql_type, missing) = parse_type(&column.sql_type)?;
             Some(Column {
                 id: ColumnId(column.id),
                 name: column.name.clone(),
-                sql_type: SqlType::parse_stored(&column.sql_type)?,
+                sql_type,
                 not_null: column.not_null,
                 default: column.default.clone(),
-                modifier: None,
-            })
+                modifier: None, missing })
         });
         Some(TableSchema { version: SchemaVersion(self.version), columns: columns.collect::<Option<_>>()? })
     }
+}
+
+fn stored_type(column: &Column) -> String {
+    let mut text = column.sql_type.stored_name();
+    if let Some(missing) = &column.missing {
+        text.push_str(MISSING_MARKER);
+        let digits = missing.encoded().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+        text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+    }
+    text
+}
+
+fn parse_type(text: &str) -> Option<(SqlType, Option<MissingValue>)> {
+    let Some((name, hex)) = text.split_once(MISSING_MARKER) else { return Some((SqlType::parse_stored(text)?, None)) };
+    let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+    let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+    let sql_type = SqlType::parse_stored(name)?;
+    MissingValue::decode(&bytes, &sql_type).map(|missing| (sql_type, Some(missing)))
 }
 
 impl From<&SortKey> for SortKeyV1 {

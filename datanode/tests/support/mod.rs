@@ -156,8 +156,7 @@ impl Lab {
             sql_type,
             not_null,
             default: None,
-            modifier: None,
-        };
+            modifier: None, missing: None };
         let columns = vec![
             column("time", SqlType::Timestamptz, true),
             column("host", SqlType::Text, false),

@@ -32,7 +32,7 @@ fn check(seeds: &Seeds) {
         use Activity::*;
         let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin];
         for activity in
-            ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
+            ends.into_iter().chain([Compression, AddedColumn, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
         {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }

@@ -3,6 +3,7 @@
 
 mod constraints;
 mod create_table;
+mod missing_value;
 mod alter_column;
 mod dependents;
 mod definitions;

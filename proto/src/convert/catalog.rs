@@ -10,6 +10,7 @@ use crate::ids::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, RoleId, SchemaVersion,
     Slot, TableId,
 };
+use crate::missing::MissingValue;
 use crate::modifier::Modifier;
 use crate::release::{ClusterVersion, Release};
 use crate::schema::{Column, TableSchema};
@@ -27,6 +28,7 @@ impl From<Column> for wire::Column {
             default_sql: column.default,
             modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(Modifier::typmod),
             domain: column.modifier.and_then(Modifier::domain_oid),
+ missing: column.missing.map(|missing| missing.encoded().to_vec()),
         }
     }
 }
@@ -43,13 +45,18 @@ impl TryFrom<wire::Column> for Column {
             None => error(format!("type {sql_type} has no modifier {typmod}")),
         });
         let modifier = modifier.transpose()?;
+        let missing = wire.missing.map(|bytes| match MissingValue::decode(&bytes, &sql_type) {
+            Some(missing) => Ok(missing),
+            None => error(format!("the missing value of column {:.64?} is no {sql_type}", wire.name)),
+        });
+        let missing = missing.transpose()?;
         Ok(Self {
             id: ColumnId(narrow(wire.id, "column id")?),
             name: wire.name,
             modifier: wire.domain.map(|oid| Modifier::of_domain(oid, modifier)).or(modifier),
             sql_type,
             not_null: wire.not_null,
-            default: wire.default_sql,
+            default: wire.default_sql, missing,
         })
     }
 }
@@ -669,8 +676,7 @@ mod tests {
             sql_type,
             not_null: id == 1,
             default: default.map(str::to_owned),
-            modifier: None,
-        };
+            modifier: None, missing: None };
         Table {
             id: TableId(16_390),
             database: DatabaseId(16_385),

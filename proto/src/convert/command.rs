@@ -487,8 +487,7 @@ mod tests {
             sql_type: SqlType::Date,
             not_null: true,
             default: None,
-            modifier: None,
-        };
+            modifier: None, missing: None };
         let hypertable = CreateHypertable {
             namespace: "public".into(),
             table: "weather".into(),

@@ -60,7 +60,7 @@ const SCHEMA: &[&str] = &[
     "SELECT compress_chunk(chunk) FROM show_chunks('readings', older_than => timestamptz '2026-01-02') chunk",
     "UPDATE readings SET value = -value WHERE value::int % 7 = 0",
     "DELETE FROM readings WHERE value::int % 11 = 0",
-    "ALTER TABLE readings ADD COLUMN note text",
+    "ALTER TABLE readings ADD COLUMN note text, ADD COLUMN unit text NOT NULL DEFAULT 'kPa'",
     "SELECT add_retention_policy('readings', interval '100 years')",
 ];
 

@@ -87,6 +87,8 @@ async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_ve
         assert_eq!(sql.one("SELECT count(*), sum(watts) FROM restored").await, "3510|77400");
         let kept = sql.rows("SELECT * FROM restored WHERE meter < 6 ORDER BY time").await;
         assert_eq!(sql.rows("SELECT * FROM power ORDER BY time").await, kept);
+        sql.run("ALTER TABLE restored ADD phases int NOT NULL DEFAULT 3").await;
+        assert_eq!(sql.one("SELECT sum(phases) FROM restored").await, "10530");
         sql.run("DROP TABLE restored; UPDATE power SET state = state WHERE meter = 2").await;
         write(&node, "db=grid", &format!("weather,city=Oslo degrees={version} 1700000000")).await;
         write(&node, "db=grid&rp=yearly", "weather,city=Oslo degrees=9 1700000000").await;

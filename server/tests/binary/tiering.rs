@@ -104,6 +104,29 @@ async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows
 }
 
 #[tokio::test]
+async fn a_column_with_a_constant_default_is_added_without_the_store_and_survives_a_crash() {
+    let tier = Tier::new(&[]);
+    let mut node = Node::start_with(&tier.flags());
+    let sql = node.connect().await;
+    fill(&sql, 1).await;
+    sql.run(TIER_ALL).await;
+    sql.run("DELETE FROM m WHERE device = 2; INSERT INTO m VALUES (5, 99, 7)").await;
+    tier.rename("tier", "away");
+    sql.run("ALTER TABLE m ADD a int NOT NULL DEFAULT 2").await;
+    sql.run("BEGIN; ALTER TABLE m ADD b text NOT NULL DEFAULT current_user; COMMIT").await;
+    tier.rename("away", "tier");
+    let sums = "SELECT count(*), sum(a), min(b) FROM m WHERE a > 1";
+    assert_eq!([sql.one(sums).await, sql.one(WHERE_ROWS_LIE).await], ["3801|7602|meridian", "4|4000|1"]);
+
+    sql.run("UPDATE m SET a = 3 WHERE device = 3").await;
+    node.restart();
+    let sql = node.connect().await;
+    assert_eq!(sql.one(sums).await, "3801|7802|meridian");
+    sql.run(TIER_ALL).await;
+    assert_eq!(sql.one(sums).await, "3801|7802|meridian");
+}
+
+#[tokio::test]
 async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
     let tier = Tier::new(&[]);
     let mut node = Node::start_with(&tier.flags());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{AsArray, Int64Array, StringArray, TimestampMicrosecondArray};
+use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, ProducerId, SchemaVersion, Sequence, SqlType};
@@ -16,7 +16,7 @@ use crate::testing::run;
 const NOTHING: [i64; 0] = [];
 
 fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
-    Column { id: ColumnId(id), name: name.to_owned(), sql_type, not_null: false, default: None, modifier: None }
+    Column { id: ColumnId(id), name: name.to_owned(), sql_type, not_null: false, default: None, modifier: None, missing: None }
 }
 
 fn schema() -> TableSchema {
@@ -205,7 +205,8 @@ fn rows_take_a_newer_schema_by_the_ids_of_its_columns() {
     newer.columns.remove(1);
     newer.columns.push(column(4, "extra", SqlType::Float8));
     newer.columns.swap(0, 1);
-    let converted = to_schema(&batch(&[(7, Some("a"), 1)]), &schema(), &newer).unwrap();
+    let conversion = SchemaConversion::try_new(&schema(), &newer, 5).unwrap();
+ let converted = conversion.apply(&batch(&[(7, Some("a"), 1)])).unwrap();
     assert_eq!(converted.schema(), newer.arrow());
     assert_eq!(values(&converted, 0), [1]);
     assert_eq!(converted.column(1).as_primitive::<TimestampMicrosecondType>().value(0), 7);

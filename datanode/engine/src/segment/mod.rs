@@ -14,6 +14,7 @@ mod filter;
 
 mod decode;
 mod encode;
+mod missing;
 
 mod format;
 mod footer;

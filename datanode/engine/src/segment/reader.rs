@@ -8,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::Schema;
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, Ts};
 use meridian_proto::schema::{Column, TableSchema};
@@ -22,6 +22,7 @@ use super::footer::{
     widen,
 };
 use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
+use super::missing::missing_zone;
 use super::page::{self, PAGE_CHECKSUM_BYTES};
 use super::page_cache::{FilePages, Held, ReadAhead};
 use crate::disk::simulated::{Overlooked, overlooks};
@@ -258,8 +259,7 @@ impl<F: DiskFile> SegmentReader<F> {
         &self.footer
     }
 
-    /// The row groups that may have a row within all bounds, in order. NULL meets no bound that has an end, so a column
-    /// that was added after the file was written meets none either.
+    /// The row groups that may have a row within all bounds, in order. NULL meets no bound that has an end.
     pub fn prune(&self, schema: &TableSchema, bounds: &[Bound]) -> Vec<usize> {
         (0..self.row_groups().len()).filter(|at| self.may_be_within(*at, schema, bounds)).collect()
     }
@@ -281,7 +281,8 @@ impl<F: DiskFile> SegmentReader<F> {
         if bound.min.is_none() && bound.max.is_none() {
             return true;
         }
-        let Some(at) = self.position_of(column.id) else { return false };
+        let Some(at) = self.position_of(column.id) else {
+ return missing_zone(column, |zone| zone.may_match(bound)).unwrap_or(false) };
         if self.footer.columns()[at].1.arrow() != column.sql_type.arrow() {
             return true;
         }
@@ -293,8 +294,8 @@ impl<F: DiskFile> SegmentReader<F> {
         self.footer.columns().iter().position(|(column, _)| *column == id)
     }
 
-    /// Reads columns of a row group. Columns that the file lacks are NULL. Neighbouring pages are read together, and
-    /// are not cached: this is for callers that read the file once. `pause` is awaited between columns.
+    /// Reads columns of a row group. Columns that the file lacks have their missing values. Neighbouring pages are read
+    /// together, and are not cached: this is for callers that read the file once. `pause` is awaited between columns.
     ///
     /// # Panics
     /// When there is no such row group: its number comes from this reader.
@@ -383,7 +384,7 @@ impl<F: DiskFile> SegmentReader<F> {
         for (column, position) in columns.iter().zip(positions) {
             arrays.push(match position {
                 Some(at) => self.decode(place(*at), &self.footer.columns()[*at].1, selection, &stored)?,
-                None => new_null_array(&column.sql_type.arrow(), selection.count()),
+                None => column.missing_values(selection.count()).map_err(|error| EngineError::Rows(error.to_string()))?,
             });
             pause().await;
         }
@@ -662,9 +663,9 @@ fn assemble(
     arrays: Vec<ArrayRef>,
     rows: usize,
 ) -> Result<RecordBatch, arrow::error::ArrowError> {
-    // A column that the file lacks is NULL, even if the table demands a value in new rows.
+    // A column that the file lacks may be NULL, even if the table demands a value in new rows.
     let field = |(column, position): (&Column, &Option<usize>)| {
-        column.sql_type.field(&column.name, !column.not_null || position.is_none())
+        column.sql_type.field(&column.name, !column.not_null || (position.is_none() && column.missing.is_none()))
     };
     let schema = Schema::new(columns.iter().zip(positions).map(field).collect::<Vec<_>>());
     RecordBatch::try_new_with_options(Arc::new(schema), arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))

@@ -6,6 +6,7 @@ use meridian_proto::{ColumnId, SqlType};
 use rkyv::option::ArchivedOption;
 
 use super::footer::{ArchivedFooterPage, ArchivedFooterRowGroup};
+use super::missing::missing_zone;
 use super::reader::SegmentReader;
 use super::zone::{ArchivedZone, ZONE_BYTES_MAX};
 use crate::disk::DiskFile;
@@ -42,8 +43,16 @@ impl ZoneStatistics<'_> {
         if bound.min.is_none() && bound.max.is_none() {
             return true;
         }
-        let Some(page) = schema.columns.get(bound.column).and_then(|column| self.page(column)) else { return false };
-        page.null_count == 0 && is_within(&page.zone, bound)
+        let Some(column) = schema.columns.get(bound.column) else { return false };
+        if self.lacks(column) {
+            return missing_zone(column, |zone| is_within(zone, bound)).unwrap_or(false);
+        }
+        self.page(column).is_some_and(|page| page.null_count == 0 && is_within(&page.zone, bound))
+    }
+
+    /// Whether the column was added after the file was written.
+    fn lacks(&self, column: &Column) -> bool {
+        self.columns.iter().all(|(id, _)| *id != column.id)
     }
 
     /// The column's page; `None` when the file has no such column, or has it as another type.
@@ -61,9 +70,9 @@ impl PieceStatistics for ZoneStatistics<'_> {
     fn column(&self, column: &Column) -> Option<ColumnStatistics> {
         let rows = self.rows();
         let all_null = || ColumnStatistics { nulls: rows, min: Known::Null, max: Known::Null, ..Default::default() };
-        if !self.columns.iter().any(|(id, _)| *id == column.id) {
-            // The column was added after the file was written, so it is NULL in all rows.
-            return Some(all_null());
+        if self.lacks(column) {
+            let known = missing_zone(column, |zone| extremes(zone, &column.sql_type));
+            return Some(known.map_or_else(all_null, |(min, max)| ColumnStatistics { min, max, ..Default::default() }));
         }
         let page = self.page(column)?;
         let nulls = page.null_count.to_native().into();

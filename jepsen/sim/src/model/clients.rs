@@ -239,7 +239,7 @@ impl World {
 
     fn random_row(&self, definition: Definition) -> Row {
         let any = || self.random(self.distinct) as i64;
-        Row { time: any(), device: any() as u8, value: any(), extra: self.one_in(2).then(|| (definition.extra, any())) }
+        Row { time: any(), device: any() as u8, value: any(), extra: definition.extra_of(self.one_in(2).then(any)) }
     }
 
     /// R19: the commits that a statement has seen are logged before its deletion.

@@ -1,10 +1,12 @@
-//! The table of the model test. Its fourth column is dropped and replaced now and then, and empty columns are added.
+//! The table of the model test. Its fourth column is dropped and replaced now and then, and constant columns are added.
+//! Most new columns have a missing value.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int64Type;
 use meridian_engine::{Bound, DeletedRows, SortKey, Value};
+use meridian_proto::missing::MissingValue;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, SchemaVersion, SqlType};
@@ -19,7 +21,7 @@ const ADDED_FIRST: u16 = 1000;
 pub struct Definition {
     /// Number of the fourth column, from 1.
     pub extra: u16,
-    /// Number of the columns after the fourth, which hold only NULL.
+    /// Number of the columns after the fourth, which hold only their missing values.
     pub added: u16,
 }
 
@@ -28,8 +30,8 @@ pub struct Row {
     pub time: i64,
     pub device: u8,
     pub value: i64,
-    /// The number and the value of the fourth column.
-    pub extra: Option<(u16, i64)>,
+    /// The number and the value of the fourth column; `None` for its missing value.
+    pub extra: Option<(u16, Option<i64>)>,
 }
 
 /// For some of the first four columns by position, the values of which a row must have one.
@@ -37,8 +39,8 @@ pub struct Row {
 pub struct Wanted(pub Vec<(usize, Vec<i64>)>);
 
 impl Wanted {
-    pub fn takes(&self, row: &Row) -> bool {
-        let values = [Some(row.time), Some(row.device.into()), Some(row.value), row.extra.map(|(_, extra)| extra)];
+    pub fn takes(&self, row: &Row, definition: Definition) -> bool {
+        let values = [Some(row.time), Some(row.device.into()), Some(row.value), definition.value_of_extra(row)];
         self.0.iter().all(|(column, wanted)| values[*column].is_some_and(|value| wanted.contains(&value)))
     }
 
@@ -64,7 +66,7 @@ impl Row {
 impl Definition {
     pub fn schema(self) -> TableSchema {
         let column =
-            |id, name: String, sql_type| Column { id, name, sql_type, not_null: false, default: None, modifier: None };
+            |id, name: String, sql_type| Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None };
         let mut columns = vec![
             column(TIME, "time".to_owned(), SqlType::Int8),
             column(DEVICE, "device".to_owned(), SqlType::Text),
@@ -73,6 +75,10 @@ impl Definition {
         ];
         let added = ADDED_FIRST..ADDED_FIRST + self.added;
         columns.extend(added.map(|id| column(ColumnId(id), id.to_string(), SqlType::Int8)));
+        for column in &mut columns[3..] {
+            let stored = |value| MissingValue::of_array(&(Arc::new(Int64Array::from(vec![value])) as _), &SqlType::Int8);
+            column.missing = missing_value(column.id).and_then(stored);
+        }
         TableSchema { version: SchemaVersion((self.extra + self.added).into()), columns }
     }
 
@@ -94,9 +100,10 @@ impl Definition {
             Arc::new(rows.iter().map(|row| row.time).collect::<Int64Array>()),
             Arc::new(rows.iter().map(|row| Some(row.device.to_string())).collect::<StringArray>()),
             Arc::new(rows.iter().map(|row| row.value).collect::<Int64Array>()),
-            Arc::new(rows.iter().map(|row| row.extra.map(|(_, extra)| extra)).collect::<Int64Array>()),
+            Arc::new(rows.iter().map(|row| self.value_of_extra(row)).collect::<Int64Array>()),
         ];
-        columns.extend((0..self.added).map(|_| Arc::new(Int64Array::new_null(rows.len())) as ArrayRef));
+        let constant = |id| Arc::new(Int64Array::from(vec![missing_value(ColumnId(id)); rows.len()])) as ArrayRef;
+        columns.extend((ADDED_FIRST..ADDED_FIRST + self.added).map(constant));
         RecordBatch::try_new(self.schema().arrow(), columns).expect("the columns are those of the schema")
     }
 
@@ -106,15 +113,13 @@ impl Definition {
             time: numbers(0).value(at),
             device: batch.column(1).as_string::<i32>().value(at).parse().expect("a device is a number"),
             value: numbers(2).value(at),
-            extra: extra.map(|extra| (self.extra, extra)),
+            extra: self.extra_of(extra),
         };
         numbers(3).iter().enumerate().map(row).collect()
     }
 
     pub fn hashes(self, rows: &[Row]) -> Vec<u128> {
-        let (schema, batch) = (self.schema(), self.batch(rows));
-        let columns = schema.columns.iter().map(|column| column.id).zip(batch.columns());
-        row_hashes(columns, rows.len()).expect("these types have hashes")
+        row_hashes(&self.schema().columns, self.batch(rows).columns(), rows.len()).expect("these types have hashes")
     }
 
     /// The deletion of these rows, as a data node names them (R19).
@@ -126,7 +131,21 @@ impl Definition {
         DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes) }
     }
 
+    /// [`Row::extra`] for a value of the fourth column.
+    pub fn extra_of(self, value: Option<i64>) -> Option<(u16, Option<i64>)> {
+        (value != missing_value(self.extra_id())).then_some((self.extra, value))
+    }
+
+    fn value_of_extra(self, row: &Row) -> Option<i64> {
+        row.extra.map_or(missing_value(self.extra_id()), |(_, value)| value)
+    }
+
     fn extra_id(self) -> ColumnId {
         ColumnId(3 + self.extra)
     }
+}
+
+/// Clients write and seek these values too. The first added column has one, and the table's first columns have none.
+fn missing_value(column: ColumnId) -> Option<i64> {
+    [Some(1), None, Some(0)][usize::from(column.0 % ADDED_FIRST % 3)]
 }

@@ -25,8 +25,7 @@ impl MemoryCatalog {
                 sql_type: SqlType::Int4,
                 not_null: false,
                 default: default.map(str::to_owned),
-                modifier: None,
-            }
+                modifier: None, missing: None }
         };
         let tables = (1..).zip(tables).map(|(id, (namespace, name, columns))| Table {
             id: TableId(id),

@@ -1,4 +1,5 @@
-//! The actions of ALTER TABLE on columns. Existing rows get new values by an UPDATE in the same transaction.
+//! The actions of ALTER TABLE on columns. Values that differ between existing rows come from an UPDATE in the same
+//! transaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::create_table::{relation_name, sequence_for};
+use super::missing_value::InitialValue;
 use super::{DdlExecutor, column_mut, named_column};
 use crate::dml::table_keys::referring;
 use crate::transaction::pending_ddl::sequence_owner;
@@ -62,12 +64,13 @@ impl DdlExecutor<'_> {
             DefinitionPrinter::new(&self.session.planning(catalog), catalog).set_value(&mut table, name, value)?;
         }
         self.check_expressions(&table, catalog)?;
-        let is_null = |value: &ColumnValue| *value == ColumnValue::Default(ast::Expr::value(ast::Value::Null));
-        let has_values = !new.value.as_ref().is_none_or(is_null)
-            || new.sequence.is_some()
-            || named_column(&table, name)?.domain_oid().is_some();
+        let initial = Box::pin(self.initial_value(&table, named_column(&table, name)?, catalog, cancel)).await?;
+        if let InitialValue::Missing(value) = &initial {
+            let column = column_mut(&mut table, name)?;
+            (column.missing, column.not_null) = (Some(value.clone()), new.column.not_null);
+        }
         self.keep_columns(table, (None, Some(name)), catalog).await?;
-        if has_values {
+        if initial == InitialValue::Backfill {
             self.fill(&before, vec![(name.clone(), None)], cancel).await?;
         }
         if new.column.not_null {

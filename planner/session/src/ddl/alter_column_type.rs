@@ -73,7 +73,7 @@ impl DdlExecutor<'_> {
             check_no_dimension(&table, old.id, &old.name, "alter the type of")?;
             self.check_assignable(&table, new, value, &catalog)?;
             table.last_column.0 += 1;
-            (new.id, new.not_null) = (table.last_column, false);
+            (new.id, new.not_null, new.missing) = (table.last_column, false, None);
             let name = format!("{RETYPED}{}", values.len());
             table.schema.columns.push(Column { name: name.clone(), default: None, ..new.clone() });
             values.push((name, Some(value.clone())));
@@ -142,6 +142,7 @@ impl DdlExecutor<'_> {
             // The statement may have dropped the column's default or NOT NULL meanwhile.
             let column = column_mut(&mut table, &old.name)?;
             (column.id, column.sql_type, column.modifier) = (new.id, new.sql_type.clone(), new.modifier);
+            column.missing.clone_from(&new.missing);
             if value.is_some() && std::mem::take(&mut column.not_null) {
                 required.push(&old.name);
             }

@@ -196,7 +196,7 @@ pub(crate) fn defined(
     for (position, column) in create.columns.iter().enumerate() {
         let (own, id) = (ColumnId(position as u16 + 1), ColumnId(table.schema.columns.len() as u16 + 1));
         check_column_name(&table, &column.name)?;
-        let mut column = Column { id, ..column.clone() };
+        let mut column = Column { id, missing: None, ..column.clone() };
         if let Some((_, name)) = create.user_types.iter().find(|(of, _)| *of == position) {
             catalog.resolve_type(&mut column, name)?;
         }
@@ -225,7 +225,7 @@ fn copy_like(
     for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
         let kind = model.generated(original.id);
         let default = original.default.clone().filter(|_| like.includes("defaults") && kind.is_none());
-        let mut column = Column { id, default, ..original.clone() };
+        let mut column = Column { id, default, missing: None, ..original.clone() };
         let is_identity = matches!(kind, Some(GeneratedKind::Identity { .. }));
         if let Some(kind) = kind.filter(|_| like.includes(if is_identity { "identity" } else { "generated" })) {
             table.generated.push(Generated { column: id, kind: kind.clone() });
@@ -271,8 +271,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
             found.sql_type.stored()
         },
         not_null: false,
-        default: None,
-    };
+        default: None, missing: None };
     Ok(found.into_iter().enumerate().map(column).collect())
 }
 

@@ -245,7 +245,8 @@ fn fitted(table: Arc<Table>, stored: &Table) -> (Table, Vec<Column>) {
         }
     }
     let to_store = |column: &Column| {
-        let not_null = column.not_null && stored.schema.column(column.id).is_some_and(|stored| stored.not_null);
+        let has_no_nulls = stored.schema.column(column.id).map_or(column.missing.is_some(), |stored| stored.not_null);
+        let not_null = column.not_null && has_no_nulls;
         Column { not_null, default: None, ..column.clone() }
     };
     let columns = table.schema.columns.iter().map(to_store).collect();

@@ -9,6 +9,7 @@ use meridian_proto::command::{Command, CreateHypertable, CreateTable, SetCompres
 use meridian_proto::compression::{CompressionChange, OrderBy, OrderByName};
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{Access, AccessChange, ObjectName};
+use meridian_proto::schema::Column;
 
 /// The copy must be the first table of its batch. It has no foreign keys, triggers or jobs.
 pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<Command> {
@@ -50,7 +51,7 @@ fn create_table(table: &Table) -> Command {
         constraint.columns.iter_mut().for_each(|id| *id = new_id(table, *id));
     }
     generated.iter_mut().for_each(|generated| generated.column = new_id(table, generated.column));
-    let columns = schema.columns;
+    let columns = schema.columns.into_iter().map(|column| Column { missing: None, ..column }).collect();
     Command::CreateTable(CreateTable { namespace, name, columns, if_not_exists: false, constraints, generated })
 }
 

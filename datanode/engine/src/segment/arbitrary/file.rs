@@ -111,8 +111,7 @@ async fn open(
         sql_type: sql_type.clone(),
         not_null: false,
         default: None,
-        modifier: None,
-    };
+        modifier: None, missing: None };
     let columns = reader.footer().columns().iter().take(COLUMNS_MAX).map(column).collect();
     Ok((reader, columns))
 }

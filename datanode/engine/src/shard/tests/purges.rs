@@ -13,8 +13,7 @@ const HISTORY: Duration = Duration::from_secs(600);
 /// Deletes the rows with these values, as seen at the snapshot, and adds equal ones.
 pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> Write {
     let batch = decode_rows(&rows(values.clone()), &schema().arrow()).unwrap();
-    let columns = schema().columns.into_iter().map(|column| column.id).zip(batch.columns());
-    let mut hashes = row_hashes(columns, batch.num_rows()).unwrap();
+    let mut hashes = row_hashes(&schema().columns, batch.columns(), batch.num_rows()).unwrap();
     hashes.sort_unstable();
     let deleted = Some(Arc::new(DeletedRows { time: None, hashes: Some(hashes) }));
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
@@ -161,7 +160,7 @@ fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
                 narrow.sort.time = None;
                 shard.open_chunk(narrow).await.unwrap();
                 let batch = decode_rows(&rows([19]), &schema().arrow()).unwrap();
-                let hashes = row_hashes([ColumnId(2), ColumnId(3)].into_iter().zip(&batch.columns()[1..]), 1).ok();
+                let hashes = row_hashes(&schema().columns[1..], &batch.columns()[1..], 1).ok();
                 let deleted = Some(Arc::new(DeletedRows { time: None, hashes }));
                 let schema_version = SchemaVersion(2);
                 shard.write(Write { deleted, schema_version, snapshot: Ts(20), ..write(2, []) }).await.unwrap();
